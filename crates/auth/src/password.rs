@@ -12,11 +12,12 @@ mod turns;
 mod verified;
 
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::thread;
 
 use bcrypt::Version;
 use futures_channel::oneshot;
+use parking_lot::{Mutex, MutexGuard};
 use resources::ThreadBudget;
 
 use self::turns::{Turn, Turns};
@@ -164,7 +165,7 @@ fn decoy(cost: u32) -> String {
 
 /// Ignores poisoning: each change under these locks is a single call, so a panic cannot leave one half done.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! The auth commands of the raft log, applied to users and roles.
 
 use std::ops::Deref;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use api::authpb;
 use api::etcdserverpb::{
@@ -14,6 +14,7 @@ use backend::{Backend, WriteTx};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
+use parking_lot::Mutex;
 
 use crate::permission::is_valid_range;
 use crate::record;
@@ -57,7 +58,7 @@ impl AuthStore {
     /// As [`AuthStore::open`]; the rules are then unchanged.
     pub fn reset(&self, backend: &dyn Backend) -> Result<()> {
         let rules = record::load(backend)?;
-        let _changing = self.lock();
+        let _changing = self.changing.lock();
         self.rules.store(Arc::new(rules));
         Ok(())
     }
@@ -315,7 +316,7 @@ impl AuthStore {
         tx: &mut WriteTx,
         command: impl FnOnce(&mut Rules, &mut WriteTx) -> Result<Outcome>,
     ) -> Result<()> {
-        let _changing = self.lock();
+        let _changing = self.changing.lock();
         let mut rules = Rules::clone(&self.rules.load());
         if let Outcome::Changed = command(&mut rules, tx)? {
             rules.revision += 1;
@@ -323,10 +324,6 @@ impl AuthStore {
         }
         self.rules.store(Arc::new(rules));
         Ok(())
-    }
-
-    fn lock(&self) -> MutexGuard<'_, ()> {
-        self.changing.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -9,10 +9,11 @@ use std::fmt;
 use std::fs;
 use std::ops::Bound;
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use bytes::Bytes;
+use parking_lot::RwLock;
 
 use crate::{Backend, Cursor, Error, Operation, ReadTx, Record, Result, Size, Table, WriteTx};
 
@@ -164,8 +165,8 @@ impl MemBackend {
     #[must_use]
     pub fn crash(&self) -> Self {
         let crashed = Self::forgetful();
-        if let Some(disk) = &self.read_state().disk {
-            let mut state = crashed.write_state();
+        if let Some(disk) = &self.state.read().disk {
+            let mut state = crashed.state.write();
             for (at, records) in disk.tables.iter().enumerate() {
                 state.tables[at] = records
                     .iter()
@@ -177,17 +178,8 @@ impl MemBackend {
         crashed
     }
 
-    /// Ignores poisoning: code that can panic under this lock breaks no invariant.
-    fn read_state(&self) -> RwLockReadGuard<'_, State> {
-        self.state.read().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn write_state(&self) -> RwLockWriteGuard<'_, State> {
-        self.state.write().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn snapshot(&self) -> Snapshot<'_> {
-        let mut state = self.write_state();
+        let mut state = self.state.write();
         let commit = state.commits;
         *state.snapshots.entry(commit).or_default() += 1;
         drop(state);
@@ -197,7 +189,7 @@ impl MemBackend {
 
 impl Backend for MemBackend {
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>> {
-        let state = self.read_state();
+        let state = self.state.read();
         Ok(state.tables[table.at()].get(key).and_then(|versions| versions.newest.1.clone()))
     }
 
@@ -206,7 +198,7 @@ impl Backend for MemBackend {
     }
 
     fn multi_get(&self, table: Table, keys: &[&[u8]]) -> Result<Vec<Option<Bytes>>> {
-        let state = self.read_state();
+        let state = self.state.read();
         let records = &state.tables[table.at()];
         Ok(keys.iter().map(|key| records.get(*key).and_then(|versions| versions.newest.1.clone())).collect())
     }
@@ -216,7 +208,7 @@ impl Backend for MemBackend {
     }
 
     fn last(&self, table: Table) -> Result<Option<(Bytes, Bytes)>> {
-        let state = self.read_state();
+        let state = self.state.read();
         let mut newest = state.tables[table.at()].iter().rev();
         Ok(newest.find_map(|(key, versions)| Some((key.clone(), versions.newest.1.clone()?))))
     }
@@ -226,7 +218,7 @@ impl Backend for MemBackend {
     }
 
     fn commit(&self, tx: WriteTx) -> Result<()> {
-        let mut state = self.write_state();
+        let mut state = self.state.write();
         state.apply(&tx);
         if let Some(disk) = &mut state.disk {
             disk.unflushed.push(tx);
@@ -235,21 +227,21 @@ impl Backend for MemBackend {
     }
 
     fn flush(&self) -> Result<()> {
-        if let Some(disk) = &mut self.write_state().disk {
+        if let Some(disk) = &mut self.state.write().disk {
             disk.flush();
         }
         Ok(())
     }
 
     fn persisted(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>> {
-        match &self.read_state().disk {
+        match &self.state.read().disk {
             Some(disk) => Ok(disk.tables[table.at()].get(key).cloned()),
             None => self.get(table, key),
         }
     }
 
     fn size(&self) -> Result<Size> {
-        let state = self.read_state();
+        let state = self.state.read();
         let sizes = state.tables.iter().flatten();
         let live = sizes.map(|(key, versions)| versions.newest.1.as_ref().map_or(0, |v| key.len() + v.len()));
         let live = live.sum::<usize>() as u64;
@@ -287,7 +279,7 @@ impl Backend for MemBackend {
         let path = dir.join(CHECKPOINT);
         let bytes = fs::read(&path).map_err(|error| file_failure("read", &path, &error))?;
         let corrupt = || Error::Corrupt { path: path.clone(), detail: "a record is cut off".to_owned() };
-        let installed = if self.read_state().disk.is_some() { Self::forgetful() } else { Self::new() };
+        let installed = if self.state.read().disk.is_some() { Self::forgetful() } else { Self::new() };
         let mut tx = installed.begin();
         let mut rest = &bytes[..];
         while !rest.is_empty() {
@@ -328,7 +320,7 @@ fn file_failure(operation: &'static str, path: &Path, error: &std::io::Error) ->
 
 impl fmt::Debug for MemBackend {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let state = self.read_state();
+        let state = self.state.read();
         f.debug_struct("MemBackend")
             .field("commits", &state.commits)
             .field("records", &state.tables.iter().map(BTreeMap::len).sum::<usize>())
@@ -344,13 +336,13 @@ struct Snapshot<'a> {
 
 impl Drop for Snapshot<'_> {
     fn drop(&mut self) {
-        self.backend.write_state().release(self.commit);
+        self.backend.state.write().release(self.commit);
     }
 }
 
 impl ReadTx for Snapshot<'_> {
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>> {
-        let state = self.backend.read_state();
+        let state = self.backend.state.read();
         Ok(state.tables[table.at()].get(key).and_then(|versions| versions.at(self.commit).cloned()))
     }
 
@@ -391,7 +383,7 @@ impl<'a> MemCursor<'a> {
         if self.to.as_ref().is_some_and(|to| first >= to) {
             return;
         }
-        let state = snapshot.backend.read_state();
+        let state = snapshot.backend.state.read();
         let to = self.to.clone().map_or(Bound::Unbounded, Bound::Excluded);
         let records = state.tables[self.table.at()].range((from, to));
         let seen = records.filter_map(|(k, v)| Some((k.clone(), v.at(snapshot.commit)?.clone())));
@@ -472,7 +464,7 @@ mod tests {
         backend.commit(tx).unwrap();
         assert_eq!(before.get(Table::Rev, b"b").unwrap().unwrap(), "1");
         drop(before);
-        let state = backend.read_state();
+        let state = backend.state.read();
         assert_eq!(state.tables[Table::Rev.at()].len(), 1);
         assert!(state.tables[Table::Rev.at()].values().all(|versions| versions.older.is_empty()));
         assert!(state.untidy.is_empty() && state.snapshots.is_empty());

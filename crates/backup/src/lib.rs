@@ -37,6 +37,8 @@
 mod catalog;
 mod choice;
 mod error;
+use parking_lot::Mutex;
+
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod fuzzing;
 mod keys;
@@ -57,7 +59,7 @@ pub mod times;
 mod verify;
 
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 pub use catalog::{Catalog, Point, Range, Target};
 pub use error::{Error, Result};
@@ -101,11 +103,11 @@ impl Backup {
     /// The current step, for a display of progress.
     #[must_use]
     pub fn step(&self) -> Step {
-        *self.step.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.step.lock()
     }
 
     fn show(&self, what: &'static str, done: u64, total: u64) {
-        *self.step.lock().unwrap_or_else(PoisonError::into_inner) = Step { what, done, total };
+        *self.step.lock() = Step { what, done, total };
     }
 
     /// A file without a name, so that a killed process leaves no plain data behind.

@@ -1,7 +1,7 @@
 //! The handle of a database.
 
 use std::panic::{self, AssertUnwindSafe};
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use backend::MemBackend;
@@ -357,9 +357,7 @@ impl Db {
         read: impl FnOnce(&Reader) -> Result<T> + Send + 'static,
     ) -> Result<T> {
         let access = Arc::clone(&self.0.access);
-        let read = tokio::task::spawn_blocking(move || {
-            access.reader.read().unwrap_or_else(PoisonError::into_inner).as_ref().map(read)
-        });
+        let read = tokio::task::spawn_blocking(move || access.reader.read().as_ref().map(read));
         match read.await.map_err(Error::storage)? {
             Some(found) => found,
             None => Err(self.0.jobs.end().await),
@@ -386,7 +384,7 @@ impl Db {
         let save = tokio::task::spawn_blocking(move || {
             let is_cancelled =
                 || caller.is_closed() || access.is_closing.load(std::sync::atomic::Ordering::Relaxed);
-            let backend = access.backend.read().unwrap_or_else(PoisonError::into_inner);
+            let backend = access.backend.read();
             let dir = access.dir.get().map(AsRef::as_ref);
             let saved = crate::snapshot_file::save(backend.as_deref()?, dir, &path, &is_cancelled);
             (saved.is_ok() || !is_cancelled()).then_some(saved)

@@ -22,7 +22,7 @@ pub(crate) mod restore;
 mod space;
 
 use std::path::Path;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -223,8 +223,8 @@ impl Disk {
     /// Opens a stalled backend again, unless a snapshot reads it. Readers wait meanwhile; watchers and leases stay as they are.
     fn reopen(&mut self, store: &mut Store) -> Result<()> {
         let (access, begun) = (Arc::clone(&self.access), Instant::now());
-        let Ok(mut for_snapshots) = access.backend.try_write() else { return Ok(()) };
-        let mut for_reads = access.reader.write().unwrap_or_else(PoisonError::into_inner);
+        let Some(mut for_snapshots) = access.backend.try_write() else { return Ok(()) };
+        let mut for_reads = access.reader.write();
         // After a failure, readers find nothing and learn the reason.
         (*for_snapshots, *for_reads) = (None, None);
         self.stop_background_work();

@@ -1,11 +1,12 @@
 //! What the writer needs from the place of the data: a disk, or memory.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
 use backend::{Backend, MemBackend, WriteTx};
 use mvcc::{Reader, Store};
+use parking_lot::RwLock;
 
 use crate::{Result, Status};
 
@@ -72,13 +73,13 @@ pub(crate) struct ReadAccess {
 
 impl ReadAccess {
     pub(crate) fn open(&self, reader: Reader, backend: Arc<dyn Backend>) {
-        *self.reader.write().unwrap_or_else(PoisonError::into_inner) = Some(reader);
-        *self.backend.write().unwrap_or_else(PoisonError::into_inner) = Some(backend);
+        *self.reader.write() = Some(reader);
+        *self.backend.write() = Some(backend);
     }
 
     pub(crate) fn close(&self) {
         self.is_closing.store(true, Ordering::Relaxed);
-        *self.reader.write().unwrap_or_else(PoisonError::into_inner) = None;
-        *self.backend.write().unwrap_or_else(PoisonError::into_inner) = None;
+        *self.reader.write() = None;
+        *self.backend.write() = None;
     }
 }

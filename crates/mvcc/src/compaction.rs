@@ -39,7 +39,7 @@ use crate::history::corrupt_record;
 use crate::key_value::KeyValue;
 use crate::meta::Saved;
 use crate::record::{self, Record};
-use crate::view::{Shared, lock};
+use crate::view::Shared;
 use crate::{Error, Result, Revision, index_entry};
 
 /// A chunk may scan this many times more records than it may delete.
@@ -75,7 +75,7 @@ impl Compaction {
     /// The number of changes that compactions have deleted since the store was opened.
     #[must_use]
     pub fn deleted(&self) -> u64 {
-        lock(&self.shared.progress).deleted
+        self.shared.progress.lock().deleted
     }
 
     /// Deletes at most about `limit` changes and returns whether there are more to delete. The caller decides
@@ -95,7 +95,7 @@ impl Compaction {
         if self.shared.compact_revision() < self.revision {
             return Ok(true);
         }
-        let mut progress = lock(&self.shared.progress);
+        let mut progress = self.shared.progress.lock();
         if progress.saved.finished < self.revision {
             let deleting = &self.shared.deleting_revision;
             deleting.store(self.revision.max(deleting.load(Ordering::Acquire)), Ordering::Release);
@@ -165,7 +165,7 @@ impl Progress {
                 true => Stage::Delete { hash },
                 false => {
                     if let Some(hash) = hash {
-                        lock(&shared.hashes).add(hash.finish());
+                        shared.hashes.lock().add(hash.finish());
                     }
                     return Ok(());
                 }

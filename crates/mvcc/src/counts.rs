@@ -13,7 +13,7 @@ use bytes::Bytes;
 use crate::history::corrupt_record;
 use crate::key_value::KeyValue;
 use crate::options::Span;
-use crate::view::{Shared, lock};
+use crate::view::Shared;
 use crate::{Result, Revision, compaction, range};
 
 /// The maximum number of clients whose last count is kept.
@@ -81,12 +81,12 @@ impl Shared {
 
     /// The number of keys from `key`, which is before `range_end`, up to that end at an old revision.
     pub(crate) fn count_rest(&self, key: &Bytes, range_end: &[u8], revision: i64) -> Result<usize> {
-        let earlier = lock(&self.counts).take(key, range_end, revision);
+        let earlier = self.counts.lock().take(key, range_end, revision);
         let keys = match earlier {
             Some(earlier) => earlier.keys - self.count_at(Span::Between(&earlier.key, key), revision)?,
             None => self.count_at(Span::new(key, range_end), revision)?,
         };
-        lock(&self.counts).push(Count { key: key.clone(), range_end: range_end.to_vec(), revision, keys });
+        self.counts.lock().push(Count { key: key.clone(), range_end: range_end.to_vec(), revision, keys });
         Ok(keys)
     }
 }

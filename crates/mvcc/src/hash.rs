@@ -19,7 +19,7 @@ use crate::key_value::KeyValue;
 use crate::meta::Saved;
 use crate::record::Record;
 use crate::tree::Tree;
-use crate::view::{Shared, lock};
+use crate::view::Shared;
 use crate::{Error, Result, Revision};
 
 /// The number of compaction hashes that are kept.
@@ -162,7 +162,7 @@ fn is_hashed_now(tree: &Tree, compact_revision: i64, revision: Revision, record:
 }
 
 pub(crate) fn hash_kv(shared: &Shared, asked: i64) -> Result<KvHash> {
-    if let Some(hash) = lock(&shared.hashes).find(asked) {
+    if let Some(hash) = shared.hashes.lock().find(asked) {
         return Ok(hash);
     }
     // The order matters: the snapshot must include everything up to `revision`, and the compacted revision,
@@ -201,7 +201,7 @@ pub(crate) fn hash_kv(shared: &Shared, asked: i64) -> Result<KvHash> {
         })?;
         return Ok(KvHash { hash, compact_revision, hash_revision: revision });
     }
-    let _one_at_a_time = lock(&shared.hashing);
+    let _one_at_a_time = shared.hashing.lock();
     // Read this from the snapshot, because a compaction may have finished since it was taken.
     let finished = Saved::load_from(&*snapshot)?.finished;
     let mut superseded = Superseded::default();

@@ -1,7 +1,6 @@
 //! Limits the memory that only makes reads faster.
 
 use crate::Reader;
-use crate::view::lock;
 
 impl Reader {
     /// The memory that old versions of the index take in addition to the [current one](Self::index_bytes).
@@ -15,7 +14,7 @@ impl Reader {
     pub fn limit_caches(&self, value_bytes: usize, old_index_bytes: usize) {
         let shared = self.current.load();
         shared.values.resize(value_bytes);
-        let (view, mut pins) = (shared.view.load(), lock(&shared.pins));
+        let (view, mut pins) = (shared.view.load(), shared.pins.lock());
         pins.bytes_max = Some(old_index_bytes);
         pins.trim(&view.tree);
     }
@@ -40,7 +39,7 @@ impl Reader {
 
     /// Drops the old indexes from which no page was read since the last call.
     pub fn expire_old_indexes(&self) {
-        lock(&self.current.load().pins).expire();
+        self.current.load().pins.lock().expire();
     }
 }
 

@@ -12,7 +12,7 @@ use crate::range::{self, Messages};
 use crate::stream::RangeStream;
 use crate::sync::ArcSwap;
 use crate::tree::Tree;
-use crate::view::{Shared, View, lock};
+use crate::view::{Shared, View};
 use crate::{CacheStats, Error, KeyMeta, KvHash, RangeOptions, RangeResult, Result, Revision, Target, Usage};
 
 /// The size of a key in a response beyond key and value: its numeric fields, and the memory to hold them.
@@ -252,7 +252,7 @@ impl Reader {
     /// [`hash_kv`](Self::hash_kv) returns them for those revisions.
     #[must_use]
     pub fn compaction_hashes(&self) -> Vec<KvHash> {
-        lock(&self.current.load().hashes).all()
+        self.current.load().hashes.lock().all()
     }
 
     /// Checks the invariants of the index in memory, for tests.
@@ -333,7 +333,7 @@ impl Shared {
     /// Keeps the view's index in memory if a range was read at its revision and has more keys.
     pub(crate) fn keep_for_next_page(&self, view: &View, revision: i64, more: bool) {
         if revision == view.revision && more {
-            lock(&self.pins).pin(view);
+            self.pins.lock().pin(view);
         }
     }
 
@@ -342,7 +342,7 @@ impl Shared {
         if revision <= 0 || revision == view.revision {
             return Some(Cow::Borrowed(&view.tree));
         }
-        lock(&self.pins).find(revision).map(Cow::Owned)
+        self.pins.lock().find(revision).map(Cow::Owned)
     }
 }
 

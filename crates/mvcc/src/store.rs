@@ -13,7 +13,7 @@ use crate::pins::Pins;
 use crate::sync::{ArcSwap, AtomicBool, AtomicI64, AtomicU64, Mutex};
 use crate::tree::{KeyBuffer, Tree};
 use crate::value_cache::ValueCache;
-use crate::view::{Shared, View, lock};
+use crate::view::{Shared, View};
 use crate::{Error, Reader, Result, WriteTxn, restore};
 
 /// The number of changes that [`Store::compact`] deletes in one batch.
@@ -160,7 +160,7 @@ impl Store {
     #[must_use]
     pub fn interrupted_compaction(&self) -> Option<Compaction> {
         let revision = self.state.scheduled;
-        let interrupted = lock(&self.shared.progress).saved.finished < revision;
+        let interrupted = self.shared.progress.lock().saved.finished < revision;
         interrupted.then(|| Compaction { shared: Arc::clone(&self.shared), revision, hash: false })
     }
 

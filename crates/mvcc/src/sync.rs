@@ -3,8 +3,8 @@
 #[cfg(not(test))]
 pub(crate) use {
     arc_swap::ArcSwap,
+    parking_lot::{Mutex, MutexGuard},
     std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64},
-    std::sync::{Mutex, MutexGuard},
 };
 
 #[cfg(test)]

@@ -22,7 +22,7 @@ use bytes::Bytes;
 
 use self::hot_set::{Heat, HotSet};
 use crate::sync::{Mutex, MutexGuard};
-use crate::view::{Shared, lock};
+use crate::view::Shared;
 use crate::{Result, Revision};
 
 /// Each shard has its own lock and an equal part of the budget. Tests fill fewer shards sooner.
@@ -150,7 +150,7 @@ impl ValueCache {
 
     fn shrink(&self) {
         let (cold, hot) = self.shard_budgets();
-        for mut shard in self.shards.iter().map(lock) {
+        for mut shard in self.shards.iter().map(Mutex::lock) {
             while shard.bytes > cold {
                 shard.evict();
             }
@@ -159,14 +159,14 @@ impl ValueCache {
     }
 
     pub(crate) fn has_hot_set(&self) -> bool {
-        self.shards.iter().any(|shard| lock(shard).hot.bytes > 0)
+        self.shards.iter().any(|shard| shard.lock().hot.bytes > 0)
     }
 
     /// The shards take turns, because a lock that is taken again at once may starve its waiters.
     pub(crate) fn age(&self) {
         let mut turns: VecDeque<_> = self.shards.iter().map(|shard| (shard, None)).collect();
         while let Some((shard, from)) = turns.pop_front() {
-            let next = lock(shard).hot.age(from, AGED_PER_LOCK);
+            let next = shard.lock().hot.age(from, AGED_PER_LOCK);
             turns.extend(next.map(|next| (shard, Some(next))));
         }
     }
@@ -174,7 +174,7 @@ impl ValueCache {
     fn shard(&self, revision: Revision) -> MutexGuard<'_, Shard> {
         // The multiplication spreads keys that are written in turns.
         let mixed = (revision.main() ^ revision.sub()).cast_unsigned().wrapping_mul(0x9e37_79b9_7f4a_7c15);
-        lock(&self.shards[(((mixed >> 32) * SHARDS as u64) >> 32) as usize])
+        self.shards[(((mixed >> 32) * SHARDS as u64) >> 32) as usize].lock()
     }
 
     /// Only the reads of ranges keep a value hot. Those of writes and watches would do so whenever it is updated.
@@ -242,7 +242,7 @@ impl ValueCache {
 
     pub(crate) fn stats(&self) -> CacheStats {
         let mut stats = CacheStats { bytes_max: self.bytes_max(), ..CacheStats::default() };
-        for shard in self.shards.iter().map(lock) {
+        for shard in self.shards.iter().map(Mutex::lock) {
             stats.bytes += shard.bytes + shard.hot.bytes;
             stats.hits += shard.hits;
             stats.misses += shard.misses;
@@ -449,7 +449,7 @@ mod tests {
             let mut store = Store::open_with_cache(backend, BUDGET).unwrap();
             let (reader, is_done) = (store.reader(), Arc::new(Mutex::new(false)));
             let check_if_last = move |reader: &crate::Reader| {
-                let is_last = std::mem::replace(&mut *lock(&is_done), true);
+                let is_last = std::mem::replace(&mut *is_done.lock(), true);
                 assert!(!is_last || reader.cache_stats().bytes == 0);
             };
             let check = check_if_last.clone();

@@ -1,7 +1,7 @@
 //! The state shared by readers, the writer and compaction.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, PoisonError};
 
 use backend::Backend;
 
@@ -9,7 +9,7 @@ use crate::compaction::Progress;
 use crate::counts::Counts;
 use crate::hash::CompactionHashes;
 use crate::pins::Pins;
-use crate::sync::{ArcSwap, AtomicBool, AtomicI64, AtomicU64, Mutex, MutexGuard};
+use crate::sync::{ArcSwap, AtomicBool, AtomicI64, AtomicU64, Mutex};
 use crate::tree::Tree;
 use crate::value_cache::ValueCache;
 use crate::{Error, Result};
@@ -55,12 +55,6 @@ pub(crate) struct Shared {
     /// Held while an old revision is hashed, which takes memory in proportion to the history; so only one
     /// such hash runs at a time.
     pub(crate) hashing: Mutex<()>,
-}
-
-/// Ignores poisoning: each value under these locks is replaced as a whole, so a panic leaves none
-/// half-updated.
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Shared {

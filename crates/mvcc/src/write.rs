@@ -21,7 +21,7 @@ use crate::record::{self, Predecessor};
 use crate::space::{self, HistoryGrowth, SpaceCursor, SpaceScan};
 use crate::store::Store;
 use crate::tree::{KEY_BYTES_MAX, Tree};
-use crate::view::{Shared, View, lock};
+use crate::view::{Shared, View};
 use crate::{Error, KeyMeta, RangeOptions, RangeResult, Result, Revision, Usage, history, index_entry};
 
 /// The maximum length of a value. Other protobuf decoders accept no larger messages, and a record must stay
@@ -479,7 +479,7 @@ impl<'a> WriteTxn<'a> {
         self.base = Arc::new(View { tree: self.store.tree.clone(), revision: self.state.revision });
         shared.view.store(Arc::clone(&self.base));
         shared.compact_revision.store(self.state.scheduled, Ordering::Release);
-        let mut pins = lock(&shared.pins);
+        let mut pins = shared.pins.lock();
         pins.commit(self.state.scheduled);
         pins.trim(&self.store.tree);
     }

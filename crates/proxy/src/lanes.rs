@@ -6,10 +6,11 @@
 
 use std::collections::HashMap;
 use std::sync::atomic::AtomicUsize;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use client::{Client, Transport};
+use parking_lot::Mutex;
 use serve::ConnectionId;
 use tokio::time::Instant;
 use tonic::Status;
@@ -70,10 +71,6 @@ impl Lanes {
         Arc::new(Self { client, pool: Mutex::default(), opening: tokio::sync::Mutex::default() })
     }
 
-    fn pool(&self) -> MutexGuard<'_, Pool> {
-        self.pool.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// The lane that the borrower has already, or an idle lane, or a new one.
     pub(crate) async fn borrow(self: &Arc<Self>, borrower: Borrower) -> Result<Arc<Lane>, Status> {
         if let Some(lane) = self.find(borrower) {
@@ -90,7 +87,7 @@ impl Lanes {
             }
             let transport = self.client.transport().with_own_connections();
             let transport = transport.map_err(|error| Status::unavailable(error.to_string()))?;
-            self.pool().idle.push((transport, Instant::now()));
+            self.pool.lock().idle.push((transport, Instant::now()));
         }
     }
 
@@ -100,7 +97,7 @@ impl Lanes {
     }
 
     fn find(self: &Arc<Self>, borrower: Borrower) -> Option<Arc<Lane>> {
-        let mut pool = self.pool();
+        let mut pool = self.pool.lock();
         if let Some(lane) = pool.lent.get(&borrower).and_then(Weak::upgrade) {
             return Some(lane);
         }
@@ -111,7 +108,7 @@ impl Lanes {
 
     /// Closes the lanes that have been idle for [`IDLE_MAX`].
     pub(crate) fn close_idle(&self) {
-        self.pool().idle.retain(|(_, since)| since.elapsed() < IDLE_MAX);
+        self.pool.lock().idle.retain(|(_, since)| since.elapsed() < IDLE_MAX);
     }
 }
 
@@ -124,7 +121,7 @@ impl Lane {
 impl Drop for Lane {
     fn drop(&mut self) {
         let Some(lanes) = self.lanes.upgrade() else { return };
-        let mut pool = lanes.pool();
+        let mut pool = lanes.pool.lock();
         // The borrower may have another lane already.
         if pool.lent.get(&self.borrower).is_some_and(|lane| lane.strong_count() == 0) {
             pool.lent.remove(&self.borrower);
@@ -145,7 +142,7 @@ mod tests {
         let lanes = Lanes::new(Client::connect(ConnectOptions::new(["127.0.0.1:0"])).await.unwrap());
         let borrow = async |id| lanes.borrow((ConnectionId::new(id), Purpose::Calls)).await.unwrap();
         let counts = || {
-            let pool = lanes.pool();
+            let pool = lanes.pool.lock();
             (pool.lent.len(), pool.idle.len())
         };
         let (first, again, other) = tokio::join!(borrow(1), borrow(1), borrow(2));

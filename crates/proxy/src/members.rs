@@ -2,12 +2,13 @@
 //!
 //! With `--resolver-prefix`, all proxies with that prefix register there and know each other.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use api::etcdserverpb::{Member, MemberListResponse};
 use client::Client;
 use client::naming::{Endpoint, Value};
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::task::{JoinHandle, JoinSet};
 
@@ -54,12 +55,12 @@ impl Members {
             _following: JoinSet::from_iter([following]),
         };
         // The earlier one ends when it is dropped. Its lease no longer has the key.
-        *self.registration.lock().unwrap_or_else(PoisonError::into_inner) = Some(registration);
+        *self.registration.lock() = Some(registration);
     }
 
     /// Removes the registration, so that the other proxies no longer name this one.
     pub(crate) async fn close(&self) {
-        let registration = self.registration.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let registration = self.registration.lock().take();
         if let Some(Registered { stop, mut registering, .. }) = registration {
             drop(stop);
             // Without an answer, the registration ends with its time to live.
@@ -74,7 +75,7 @@ impl Members {
         if self.advertised.is_empty() {
             return None;
         }
-        let registered = self.registered.lock().unwrap_or_else(PoisonError::into_inner);
+        let registered = self.registered.lock();
         let mut members: Vec<Member> = registered.iter().map(member).collect();
         drop(registered);
         if members.is_empty() {
@@ -125,7 +126,7 @@ async fn follow(client: Client, prefix: String, registered: Arc<Mutex<Vec<Endpoi
     loop {
         match service.endpoints().await {
             Ok(mut endpoints) => loop {
-                *registered.lock().unwrap_or_else(PoisonError::into_inner) = endpoints.list();
+                *registered.lock() = endpoints.list();
                 if let Err(error) = endpoints.changed().await {
                     tracing::warn!(%error, "failed to watch the registered proxies");
                     break;

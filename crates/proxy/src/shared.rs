@@ -2,12 +2,12 @@
 
 use std::collections::HashMap;
 use std::hash::Hash;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, WeakShared};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 use tonic::Status;
 
@@ -47,13 +47,9 @@ impl<K: Clone + Eq + Hash> Shared<K> {
         Self { keeps: true, entries: Mutex::default() }
     }
 
-    fn entries(&self) -> MutexGuard<'_, HashMap<K, Entry>> {
-        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// The number of answers.
     pub(crate) fn len(&self) -> usize {
-        self.entries().len()
+        self.entries.lock().len()
     }
 
     /// Returns the answer to a question, and whether another client had asked for it. Makes the call only if
@@ -65,7 +61,7 @@ impl<K: Clone + Eq + Hash> Shared<K> {
     ) -> (SharedResponse, bool) {
         let now = Instant::now();
         let (call, is_shared) = {
-            let mut entries = self.entries();
+            let mut entries = self.entries.lock();
             let entry = entries.get(&key).filter(|entry| entry.since.elapsed() < AGE_MAX);
             if let Some(answer) = entry.and_then(|entry| entry.answer.clone()) {
                 return (Ok(answer), true);
@@ -85,7 +81,7 @@ impl<K: Clone + Eq + Hash> Shared<K> {
             }
         };
         let answer = call.await;
-        let mut entries = self.entries();
+        let mut entries = self.entries.lock();
         // After a long call, the entry may be that of the next one.
         if !is_shared && let Some(entry) = entries.get_mut(&key).filter(|entry| entry.since == now) {
             match &answer {

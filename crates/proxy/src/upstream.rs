@@ -1,7 +1,7 @@
 //! Calls to the members of the cluster, with the identity of the client that asks.
 
 use std::error::Error as _;
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -11,6 +11,7 @@ use http::header::{CONTENT_TYPE, TE};
 use http::{HeaderMap, HeaderValue, Request, Response};
 use http_body::Frame;
 use http_body_util::{Full, StreamBody};
+use parking_lot::{Mutex, RwLock};
 use serve::{ClientMemory, ConnectionId};
 use tokio::time::Instant;
 use tonic::body::Body;
@@ -94,7 +95,7 @@ impl Upstream {
     }
 
     pub(crate) fn lanes(&self) -> Arc<Lanes> {
-        self.lanes.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.lanes.read().clone()
     }
 
     /// The proxy's own client of the cluster.
@@ -103,7 +104,7 @@ impl Upstream {
     }
 
     pub(crate) fn replace(&self, client: Client) {
-        *self.lanes.write().unwrap_or_else(PoisonError::into_inner) = Lanes::new(client);
+        *self.lanes.write() = Lanes::new(client);
     }
 
     /// Borrows a lane for a client.
@@ -185,9 +186,7 @@ pub(crate) async fn open(
     let frames = Arc::new(Mutex::new(frames.boxed()));
     let attempt = || {
         let frames = Arc::clone(&frames);
-        let frames = stream::poll_fn(move |cx| {
-            frames.lock().unwrap_or_else(PoisonError::into_inner).poll_next_unpin(cx)
-        });
+        let frames = stream::poll_fn(move |cx| frames.lock().poll_next_unpin(cx));
         send(lane, caller, path, Body::new(StreamBody::new(frames)))
     };
     repeat(attempt, is_unsent).await

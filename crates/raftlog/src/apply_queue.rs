@@ -3,7 +3,6 @@
 use std::fmt;
 use std::mem;
 use std::path::PathBuf;
-use std::sync::PoisonError;
 
 use host::Host;
 use openraft::storage::ApplyResponder;
@@ -11,7 +10,7 @@ use tokio::sync::{Notify, oneshot};
 
 use crate::application::Applied;
 use crate::error::Result;
-use crate::sync::{Mutex, MutexGuard};
+use crate::sync::Mutex;
 use crate::types::{LogEntry, TypeConfig};
 
 /// The size of queued entries above which openraft must wait.
@@ -72,7 +71,7 @@ impl ApplyQueue {
 
     /// Adds jobs. If the queue is closed, they are dropped.
     pub(crate) fn push(&self, jobs: impl IntoIterator<Item = Job>) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if state.closed {
             return;
         }
@@ -91,7 +90,7 @@ impl ApplyQueue {
         loop {
             let emptied = self.emptied.notified();
             {
-                let state = self.lock();
+                let state = self.state.lock();
                 if state.bytes <= self.bytes_max || state.closed {
                     return;
                 }
@@ -102,7 +101,7 @@ impl ApplyQueue {
 
     /// Lets the apply thread finish the queued jobs and end.
     pub(crate) fn close(&self) {
-        self.lock().closed = true;
+        self.state.lock().closed = true;
         self.filled.notify_one();
         self.emptied.notify_waiters();
     }
@@ -120,15 +119,11 @@ impl ApplyQueue {
 
     /// Takes all jobs. Also returns whether the queue is closed.
     pub(crate) fn try_take(&self) -> (Vec<Job>, bool) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if mem::take(&mut state.bytes) > self.bytes_max {
             self.emptied.notify_waiters();
         }
         (mem::take(&mut state.jobs), state.closed)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, QueuedJobs> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -15,12 +15,13 @@ use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, RangeBounds};
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use futures_util::stream::{self, Stream};
 use host::Host;
 use openraft::raft::AppendEntriesRequest;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
 
 use self::disk::{Disk, Meta};
@@ -146,7 +147,7 @@ impl LogStore {
 
     /// The first and last position, and the commit position.
     pub(crate) fn positions(&self) -> Positions {
-        let log = self.shared.log();
+        let log = self.shared.log.lock();
         Positions { purged: log.purged, last: log.last, committed: log.committed }
     }
 
@@ -157,7 +158,7 @@ impl LogStore {
 
     /// The vote of this member. It votes for another candidate, or becomes one, only after this has changed.
     pub(crate) fn vote(&self) -> Option<Vote> {
-        self.shared.log().vote
+        self.shared.log.lock().vote
     }
 
     /// Like [`vote`](Self::vote), but `None` if the log has failed or is closed. Another node may then use its disk, and
@@ -173,7 +174,7 @@ impl LogStore {
     /// so it also refuses a leader that has lost its log and campaigns in that term again. No guarantee rests on a lease.
     /// The next heartbeat restores the lease without a sync, and until then a campaign begins with a pre-vote.
     pub(crate) fn forget_leader(&self, id: u64) {
-        let mut log = self.shared.log();
+        let mut log = self.shared.log.lock();
         let last_term = log.last.map(|last| last.term);
         if let Some(vote) = &mut log.vote
             && vote.leader_id.voted_for != id
@@ -185,12 +186,12 @@ impl LogStore {
 
     /// The number of bytes of entries in memory, and of bytes that are not written yet.
     pub(crate) fn memory(&self) -> (usize, usize) {
-        (self.shared.log().recent_bytes(), self.shared.queue.bytes())
+        (self.shared.log.lock().recent_bytes(), self.shared.queue.bytes())
     }
 
     /// Records that the state of the application is durable up to this position, so that the log may be purged.
     pub(crate) fn state_flushed(&self, position: Option<LogId>) {
-        let mut log = self.shared.log();
+        let mut log = self.shared.log.lock();
         log.flushed = log.flushed.max(position);
     }
 
@@ -200,7 +201,7 @@ impl LogStore {
     /// A leader of this member's term or a newer one has all committed entries, and terms never decrease along a log.
     /// This check compares only terms. In the server, the rolling hash finds other losses.
     pub(crate) fn check_leader(&self, request: &AppendEntriesRequest<TypeConfig>) -> Result<()> {
-        let log = self.shared.log();
+        let log = self.shared.log.lock();
         // After a crash the state may be ahead of the stored commit position. Entry 0 of a restored state comes from no
         // leader.
         let committed = log.committed.max(log.flushed).filter(|committed| committed.index > 0);
@@ -240,7 +241,7 @@ impl LogStore {
     }
 
     pub(crate) fn pace(&self) -> MutexGuard<'_, Pace> {
-        self.shared.pace()
+        self.shared.pace.lock()
     }
 
     /// Waits until all earlier changes are durable, including positions that are written with the next batch.
@@ -345,14 +346,6 @@ fn load(disk: &dyn Disk, cache_bytes: usize) -> Result<Log> {
 }
 
 impl SharedLog {
-    fn log(&self) -> MutexGuard<'_, Log> {
-        self.log.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn pace(&self) -> MutexGuard<'_, Pace> {
-        self.pace.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Writes a value and waits until it is durable.
     async fn save(&self, meta: Meta, value: Vec<u8>) -> Result<()> {
         let (done, saved) = oneshot::channel();
@@ -362,7 +355,7 @@ impl SharedLog {
 
     async fn read(self: &Arc<Self>, from: u64, to: u64, limit: usize) -> Result<Vec<LogEntry>> {
         let (from, older) = {
-            let log = self.log();
+            let log = self.log.lock();
             let (from, to) = (from.max(log.start), to.min(log.end()));
             if from >= to {
                 return Ok(Vec::new());
@@ -446,7 +439,7 @@ impl RaftLogReader<TypeConfig> for LogReader {
         let entries = self.shared.read(start, end, self.shared.read_bytes).await;
         // openraft postpones a purge while a stream may read. If it did not, it would send the entries after the purged
         // ones as if they began at `start`. For an empty result it sends a heartbeat.
-        if start < self.shared.log().start {
+        if start < self.shared.log.lock().start {
             return Ok(Vec::new());
         }
         entries.map_err(io::Error::other)
@@ -476,7 +469,7 @@ impl RaftLogReader<TypeConfig> for LogReader {
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
-        Ok(self.shared.log().vote)
+        Ok(self.shared.log.lock().vote)
     }
 }
 
@@ -509,8 +502,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         } else {
             shared.save(meta, value).await.map_err(io::Error::other)?;
         }
-        shared.pace().vote_saved(vote.committed);
-        shared.log().vote = Some(*vote);
+        shared.pace.lock().vote_saved(vote.committed);
+        shared.log.lock().vote = Some(*vote);
         Ok(())
     }
 
@@ -518,13 +511,13 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let committed = committed.as_ref().map(types::from_raft);
         let before = self.saved_commit();
         assert!(before <= committed, "the commit position goes back from {before:?} to {committed:?}");
-        self.shared.log().commit(committed);
+        self.shared.log.lock().commit(committed);
         self.shared.queue.defer(|deferred| deferred.committed = committed);
         Ok(())
     }
 
     async fn read_committed(&mut self) -> io::Result<Option<RaftLogId>> {
-        Ok(self.shared.log().committed.map(types::to_raft))
+        Ok(self.shared.log.lock().committed.map(types::to_raft))
     }
 
     async fn append<I>(&mut self, entries: I, flushed: IOFlushed<TypeConfig>) -> io::Result<()>
@@ -538,7 +531,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let bytes = entries.iter().map(LogEntry::size).sum();
         let epoch = shared.durable.epoch();
         {
-            let mut log = shared.log();
+            let mut log = shared.log.lock();
             for entry in &entries {
                 if let Some(membership) = &entry.payload.membership {
                     shared.sole_voter.membership_appended(entry.index, membership);
@@ -558,11 +551,11 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         shared.failure.check()?;
         let last = last.as_ref().map(types::from_raft);
         let from = last.map_or(0, |last| last.index + 1);
-        let committed = shared.log().committed;
+        let committed = shared.log.lock().committed;
         if let Some(committed) = committed.filter(|committed| committed.index >= from) {
             return Err(io::Error::other(self.stop_for_lost_entry(committed)));
         }
-        shared.log().truncate_after(last);
+        shared.log.lock().truncate_after(last);
         shared.durable.truncate(from);
         shared.queue.push(Step::Truncate { from });
         Ok(())
@@ -572,7 +565,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let shared = &self.shared;
         shared.failure.check()?;
         let upto = types::from_raft(&upto);
-        let mut log = shared.log();
+        let mut log = shared.log.lock();
         assert!(
             Some(upto) <= log.flushed,
             "entry {upto} is purged, but the state is durable up to {:?}",

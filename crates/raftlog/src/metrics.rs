@@ -1,10 +1,11 @@
 //! Metrics of the log.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// A longer sync is logged, as in etcd.
@@ -184,17 +185,13 @@ impl Default for Transfers {
 }
 
 impl Snapshots {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, Arc<Transfers>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Runs a transfer and counts its result. A transfer that is dropped does not count as a failure.
     pub(crate) async fn count<T, E>(
         &self,
         member: u64,
         transfer: impl Future<Output = Result<T, E>>,
     ) -> Result<T, E> {
-        let transfers = Arc::clone(self.lock().entry(member).or_default());
+        let transfers = Arc::clone(self.0.lock().entry(member).or_default());
         let _under_way = UnderWay::begin(&transfers.under_way);
         let watch = Stopwatch::start();
         let ended = transfer.await;
@@ -208,11 +205,11 @@ impl Snapshots {
 
     /// Counts a failed attempt of a transfer that goes on.
     pub(crate) fn count_failure(&self, member: u64) {
-        self.lock().entry(member).or_default().failures.fetch_add(1, Ordering::Relaxed);
+        self.0.lock().entry(member).or_default().failures.fetch_add(1, Ordering::Relaxed);
     }
 
     pub(crate) fn get(&self, member: u64) -> SnapshotMetrics {
-        let transfers = self.lock().get(&member).cloned().unwrap_or_default();
+        let transfers = self.0.lock().get(&member).cloned().unwrap_or_default();
         SnapshotMetrics {
             under_way: transfers.under_way.load(Ordering::Relaxed),
             failures: transfers.failures.load(Ordering::Relaxed),
@@ -268,12 +265,12 @@ impl LogMetrics {
     }
 
     pub(crate) fn offered(&self, index: u64, missing_bytes: u64) {
-        *self.offer.lock().unwrap_or_else(PoisonError::into_inner) = (index, missing_bytes);
+        *self.offer.lock() = (index, missing_bytes);
     }
 
     /// The space that is missing for a snapshot, unless another leader's entries have replaced the snapshot.
     pub(crate) fn snapshot_missing_bytes(&self, applied: Option<u64>) -> u64 {
-        let (index, missing_bytes) = *self.offer.lock().unwrap_or_else(PoisonError::into_inner);
+        let (index, missing_bytes) = *self.offer.lock();
         if applied < Some(index) { missing_bytes } else { 0 }
     }
 

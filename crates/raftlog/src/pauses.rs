@@ -7,9 +7,9 @@
 //! This only delays or adds messages. [`confirmations`](crate::network::confirmations) and leases use the real clock.
 
 use std::ops::Range;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 pub(crate) struct Pauses {
@@ -26,7 +26,7 @@ impl Pauses {
 
     /// Notes that the process runs, and returns its last pause. A periodic task calls this, but another one may wake first.
     pub(crate) fn last(&self) -> Option<Range<Instant>> {
-        let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut seen = self.seen.lock();
         let (before, now) = (seen.0, Instant::now());
         if now - before > self.gap_max {
             seen.1 = Some(before..now);

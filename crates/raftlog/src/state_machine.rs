@@ -19,12 +19,13 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 
 use futures_util::{Stream, StreamExt};
 use openraft::RaftSnapshotBuilder;
 use openraft::storage::{EntryResponder, RaftStateMachine};
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use crate::application::Applied;
@@ -227,12 +228,12 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         self.installed.fetch_add(1, Ordering::Relaxed);
         tracing::info!(at = %installed.last.unwrap_or_default(), "installed a snapshot");
         self.known = meta.last_log_id;
-        *self.current.lock().unwrap_or_else(PoisonError::into_inner) = Some(meta.clone());
+        *self.current.lock() = Some(meta.clone());
         Ok(())
     }
 
     async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
-        let meta = self.current.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let meta = self.current.lock().clone();
         Ok(meta.map(|meta| Snapshot { meta, snapshot: self.data() }))
     }
 }
@@ -256,7 +257,7 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
         self.log.state_flushed(applied.last);
         let mut meta = snapshot_meta(&applied)?;
         meta.last_log_id = meta.last_log_id.min(self.known);
-        let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut current = self.current.lock();
         match &*current {
             // Meanwhile a snapshot is being sent to another member, and the log must not be purged.
             Some(last) if self.lag.keeps_the_log() => meta = last.clone(),

@@ -34,12 +34,12 @@ mod pool;
 mod read_pace;
 mod share;
 
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use api::status::{self, Status};
 use bytes::Bytes;
 use host::Host;
+use parking_lot::Mutex;
 use resources::ThreadBudget;
 use tokio::time::Instant;
 

@@ -19,14 +19,15 @@ mod repeats;
 mod tests;
 mod writer;
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use api::MemberId;
 use api::internal::Author;
 use host::Host;
 use mvcc::RangeOptions;
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 pub(crate) use self::file::AuditFile;
@@ -63,10 +64,6 @@ pub(crate) struct AuditLog {
 }
 
 impl AuditState {
-    fn repeats(&self) -> MutexGuard<'_, Repeats> {
-        self.repeats.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// An author that has only the current time.
     fn now(&self) -> Author {
         let time = u64::try_from(self.host.unix_time().as_micros()).unwrap_or_default();
@@ -115,7 +112,7 @@ impl AuditLog {
 
     /// Adds a line that is not a change of a key.
     pub(crate) fn record(&self, record: &AuditRecord<'_>) {
-        if record.event == AuditEvent::Refusal && self.state.repeats().folds(record) {
+        if record.event == AuditEvent::Refusal && self.state.repeats.lock().folds(record) {
             return;
         }
         let mut line = Vec::with_capacity(512);

@@ -19,12 +19,13 @@ use std::fmt;
 use std::ops::Deref;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock};
+use std::sync::{Arc, OnceLock};
 
 use api::LeaseId;
 use api::etcdserverpb::ResponseHeader;
 use backend::Backend;
 pub(crate) use datadir::Identity;
+use parking_lot::{Mutex, RwLock};
 use state::{AppliedMeta, Hashes, ReplicatedState};
 use tokio::sync::{Notify, watch};
 
@@ -121,12 +122,12 @@ impl CurrentBackend {
 
     /// The current backend. Callers should not keep it for long, because an installed snapshot replaces it.
     pub(crate) fn get(&self) -> Arc<dyn Backend> {
-        Arc::clone(&self.0.read().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.0.read())
     }
 
     /// Replaces the backend. Only the Applier calls this.
     pub(crate) fn replace(&self, backend: Arc<dyn Backend>) {
-        *self.0.write().unwrap_or_else(PoisonError::into_inner) = backend;
+        *self.0.write() = backend;
     }
 }
 
@@ -158,28 +159,24 @@ impl AppliedPosition {
         position
     }
 
-    fn history(&self) -> MutexGuard<'_, History> {
-        self.history.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Publishes the position after a batch, with the hashes at the comparison indexes in the batch.
     pub(crate) fn set(&self, meta: &AppliedMeta, passed: Vec<(u64, u64)>) {
         self.term.store(meta.term(), Ordering::Release);
         self.index.store(meta.index(), Ordering::Release);
-        let mut history = self.history();
+        let mut history = self.history.lock();
         history.passed.extend(passed);
         history.last = meta.last().map(|last| (last.index, meta.hash()));
     }
 
     /// Resets the position and the hashes after the state was replaced, because its history is different.
     pub(crate) fn restart(&self, meta: &AppliedMeta) {
-        self.history().passed = Hashes::default();
+        self.history.lock().passed = Hashes::default();
         self.set(meta, meta.compared().into_iter().collect());
     }
 
     /// All known hashes: those at recent comparison indexes, and the one at the applied index.
     pub(crate) fn hashes(&self) -> Hashes {
-        let history = self.history();
+        let history = self.history.lock();
         let mut hashes = history.passed.clone();
         hashes.extend(history.last);
         hashes
@@ -187,7 +184,7 @@ impl AppliedPosition {
 
     /// The newest hashes, which the leader compares with its own.
     pub(crate) fn beacon(&self) -> Hashes {
-        let history = self.history();
+        let history = self.history.lock();
         let mut hashes = history.passed.newest(BEACON);
         hashes.extend(history.last);
         hashes
@@ -195,7 +192,7 @@ impl AppliedPosition {
 
     /// Whether another member's hash differs from this one's at the newest index that both know.
     pub(crate) fn differs(&self, others: &Hashes) -> bool {
-        let history = self.history();
+        let history = self.history.lock();
         let own = |index| {
             let last = history.last.filter(|(last, _)| *last == index).map(|(_, hash)| hash);
             history.passed.at(index).or(last)
@@ -216,7 +213,7 @@ impl AppliedPosition {
 
     /// The rolling hash of all applied entries.
     pub(crate) fn hash(&self) -> u64 {
-        self.history().last.map_or(0, |(_, hash)| hash)
+        self.history.lock().last.map_or(0, |(_, hash)| hash)
     }
 }
 

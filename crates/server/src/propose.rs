@@ -25,12 +25,12 @@ mod responses;
 mod thread_tests;
 mod waiting;
 
-use std::sync::{Arc, OnceLock, PoisonError};
-#[cfg(not(test))]
-use std::sync::{Mutex, MutexGuard};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use api::status::{self, Status};
+#[cfg(not(test))]
+use parking_lot::{Mutex, MutexGuard};
 use raftlog::{Awaited, Node, ProposeError, Submission};
 use state::{ApplyResult, Command};
 #[cfg(test)]
@@ -103,7 +103,7 @@ struct Sent {
 impl Submission for Sent {
     fn awaited(&mut self) -> Option<Awaited> {
         let now = self.proposals.clock.now();
-        let waiting = self.proposals.waiting();
+        let waiting = self.proposals.waiting.lock();
         let mut first = Duration::MAX;
         let awaited_until =
             |id| waiting.waiters.awaited_until(id, now).inspect(|until| first = first.min(*until));
@@ -160,21 +160,17 @@ impl Proposals {
 
     /// Whether a caller still waits for the result of this request.
     pub(crate) fn is_awaited(&self, id: u64) -> bool {
-        self.waiting().waiters.is_awaited(id)
+        self.waiting.lock().waiters.is_awaited(id)
     }
 
     /// The number of proposed entries that this member has not applied yet.
     pub(crate) fn in_flight(&self) -> usize {
-        self.waiting().in_flight
-    }
-
-    fn waiting(&self) -> MutexGuard<'_, Waiting> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+        self.waiting.lock().in_flight
     }
 
     /// A new lease id for a client that did not choose one: positive and unique.
     pub(crate) fn next_lease_id(&self) -> i64 {
-        let id = self.waiting().take_id();
+        let id = self.waiting.lock().take_id();
         i64::try_from(id & (u64::MAX >> 1)).expect("the sign bit is cleared")
     }
 
@@ -203,7 +199,7 @@ impl Proposals {
     ) -> Result<oneshot::Receiver<ApplyResult>, Status> {
         let (sender, receiver) = oneshot::channel();
         let deadline = self.clock.now() + self.timeout;
-        let mut waiting = self.waiting();
+        let mut waiting = self.waiting.lock();
         let id = waiting.next_id;
         if waiting.stopped {
             return Err(status::STOPPED);
@@ -226,7 +222,7 @@ impl Proposals {
         if waiting.in_flight < self.in_flight_max && !std::mem::replace(&mut waiting.leaving, true) {
             drop(waiting);
             let proposals = Arc::clone(self);
-            self.run(move || proposals.send(proposals.waiting()));
+            self.run(move || proposals.send(proposals.waiting.lock()));
         }
         Ok(receiver)
     }
@@ -244,7 +240,7 @@ impl Proposals {
 
     /// Returns an error if the command is too large, as [`propose`](Self::propose) does.
     pub(crate) fn admit(&self, command: &Command) -> Result<(), Status> {
-        self.admit_as(self.waiting().next_id, command)
+        self.admit_as(self.waiting.lock().next_id, command)
     }
 
     fn admit_as(&self, id: u64, command: &Command) -> Result<(), Status> {
@@ -289,7 +285,7 @@ impl Proposals {
 
     /// Rejects all further and waiting requests.
     pub(crate) fn stop(&self) {
-        self.waiting().stop();
+        self.waiting.lock().stop();
     }
 }
 
@@ -332,8 +328,8 @@ mod tests {
 
     /// Takes all waiting requests as the log would. Returns the commands of each entry.
     fn proposed(proposals: &Arc<Proposals>) -> Vec<Vec<Decoded>> {
-        proposals.waiting().in_flight = 0;
-        let batches = std::iter::from_fn(|| proposals.waiting().next_batch());
+        proposals.waiting.lock().in_flight = 0;
+        let batches = std::iter::from_fn(|| proposals.waiting.lock().next_batch());
         let entries = batches.filter_map(|batch| {
             Sent { proposals: Arc::clone(proposals), entry: batch.entry(proposals.origin) }.awaited()
         });
@@ -346,7 +342,7 @@ mod tests {
     /// Proposals whose log takes nothing more.
     fn stalled() -> Arc<Proposals> {
         let proposals = Proposals::new(1, Clock::start(host::Host::REAL), 2 * MIB, Duration::from_secs(3600));
-        proposals.waiting().in_flight = IN_FLIGHT_MAX;
+        proposals.waiting.lock().in_flight = IN_FLIGHT_MAX;
         Arc::new(proposals)
     }
 
@@ -384,7 +380,7 @@ mod tests {
             let mut end_id = proposals.origin + 1;
             let entries = [(); 3].map(|()| {
                 responses.push(proposals.enqueue(&expiry, None).unwrap());
-                let batch = proposals.waiting().next_batch().unwrap();
+                let batch = proposals.waiting.lock().next_batch().unwrap();
                 assert_eq!(std::mem::replace(&mut end_id, batch.end_id), batch.first_id, "ids ascend");
                 let requests = api::internal::Batch::decode(batch.entry(0).bytes).unwrap().requests;
                 let is_own = |request: &api::internal::Request| {
@@ -477,7 +473,7 @@ mod tests {
             let _waiting = [(); 10].map(|()| proposals.enqueue(&Command::put(Bytes::new()), None).unwrap());
             tokio::task::yield_now().await;
             assert_eq!(log.entries.load(Ordering::Relaxed), entries);
-            assert!(proposals.waiting().next_batch().is_none());
+            assert!(proposals.waiting.lock().next_batch().is_none());
         }
     }
 
@@ -485,7 +481,7 @@ mod tests {
     fn requests_are_rejected_while_over_five_thousand_entries_wait_to_be_applied() {
         let (log, proposals) = (Behind::default(), proposals());
         proposals.connect_to(Box::new(log.clone()));
-        proposals.waiting().in_flight = IN_FLIGHT_MAX - 2;
+        proposals.waiting.lock().in_flight = IN_FLIGHT_MAX - 2;
         let put = Command::put(Bytes::new());
         let mut waiting = Vec::new();
         // The last request joins an existing batch, so it adds no entry.
@@ -560,11 +556,11 @@ mod tests {
     #[test]
     fn an_id_used_for_a_lease_does_not_split_a_batch() {
         let proposals = proposals();
-        proposals.waiting().in_flight = IN_FLIGHT_MAX;
+        proposals.waiting.lock().in_flight = IN_FLIGHT_MAX;
         let first = proposals.enqueue(&Command::put(Bytes::new()), None).unwrap();
         proposals.next_lease_id();
         let second = proposals.enqueue(&Command::put(Bytes::new()), None).unwrap();
-        let mut waiting = proposals.waiting();
+        let mut waiting = proposals.waiting.lock();
         let batch = waiting.next_batch().unwrap();
         assert!(waiting.next_batch().is_none());
         assert_eq!(batch.end_id - batch.first_id, 3);
@@ -580,7 +576,7 @@ mod tests {
     #[test]
     fn a_request_that_timed_out_in_the_queue_is_never_proposed() {
         let proposals = proposals();
-        proposals.waiting().in_flight = IN_FLIGHT_MAX;
+        proposals.waiting.lock().in_flight = IN_FLIGHT_MAX;
         let put = Command::put(vec![0; 1000].into());
         let mut responses: Vec<_> = (0..2000)
             .map(|second| {
@@ -590,7 +586,8 @@ mod tests {
                 let (sender, answer) = oneshot::channel();
                 let deadline = Duration::from_secs(second);
                 proposals
-                    .waiting()
+                    .waiting
+                    .lock()
                     .push(&put, Waiter { sender, deadline, until: Duration::MAX, traced: None });
                 answer
             })
@@ -608,14 +605,14 @@ mod tests {
     #[test]
     fn requests_without_a_waiting_caller_are_removed_from_an_entry() {
         let proposals = proposals();
-        proposals.waiting().in_flight = IN_FLIGHT_MAX;
+        proposals.waiting.lock().in_flight = IN_FLIGHT_MAX;
         let soon = proposals.clock.now() + Duration::from_secs(3);
         let put = |key: &'static str| Command::put(key.into());
         let gone = proposals.enqueue(&put("gone"), None).unwrap();
         let late = proposals.enqueue(&put("late").until(Some(Duration::ZERO)), None).unwrap();
         proposals.next_lease_id();
         let waits = proposals.enqueue(&put("waits").until(Some(soon)), None).unwrap();
-        let batch = proposals.waiting().next_batch().unwrap();
+        let batch = proposals.waiting.lock().next_batch().unwrap();
         let mut sent = Sent { proposals: Arc::clone(&proposals), entry: batch.entry(proposals.origin) };
         drop(gone);
         for _ in 0..2 {
@@ -634,12 +631,12 @@ mod tests {
     #[test]
     fn all_waiting_requests_fail_at_once_when_the_log_stops() {
         let proposals = proposals();
-        proposals.waiting().in_flight = IN_FLIGHT_MAX;
+        proposals.waiting.lock().in_flight = IN_FLIGHT_MAX;
         let put = Command::put(vec![0; 1000].into());
         let waiting: Vec<_> = (0..10_000).map(|_| proposals.enqueue(&put, None).unwrap()).collect();
         proposals.failed(0, 1, &ProposeError::Stopped);
         assert!(waiting.into_iter().all(|receiver| receiver.blocking_recv().is_err()));
-        assert!(proposals.waiting().next_batch().is_none());
+        assert!(proposals.waiting.lock().next_batch().is_none());
         assert_eq!(proposals.enqueue(&put, None).unwrap_err(), status::STOPPED);
     }
 
@@ -647,9 +644,9 @@ mod tests {
     fn installing_a_snapshot_fails_requests_in_flight_and_proposes_queued_ones() {
         let proposals = proposals();
         let put = Command::put(Bytes::new());
-        proposals.waiting().in_flight = IN_FLIGHT_MAX;
+        proposals.waiting.lock().in_flight = IN_FLIGHT_MAX;
         let on_its_way = proposals.enqueue(&put, None).unwrap();
-        let mut waiting = proposals.waiting();
+        let mut waiting = proposals.waiting.lock();
         waiting.sent_id = waiting.next_batch().unwrap().end_id;
         drop(waiting);
         let mut waits = proposals.enqueue(&put, None).unwrap();

@@ -30,12 +30,13 @@ mod thread;
 mod unsent;
 mod watch_user;
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use host::Host;
 use mvcc::Commit;
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use watch::{Hub, Stats};
 

@@ -4,7 +4,6 @@
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{PoisonError, RwLock};
 
 use api::etcdserverpb::alarm_request::AlarmAction;
 use api::etcdserverpb::request_op::Request;
@@ -15,6 +14,7 @@ use api::status::{self, Status};
 use backend::{Backend, Table};
 use bytes::Bytes;
 use mvcc::WriteTxn;
+use parking_lot::RwLock;
 use prost::Message as _;
 
 use crate::standby::{Fence, FenceKind};
@@ -76,7 +76,7 @@ impl Alarms {
     }
 
     fn change<T>(&self, change: impl FnOnce(&mut Raised) -> T) -> T {
-        let result = change(&mut self.raised.write().unwrap_or_else(PoisonError::into_inner));
+        let result = change(&mut self.raised.write());
         let is_superseded = self.fences().iter().any(|fence| fence.kind == FenceKind::Promotion);
         self.is_superseded.store(is_superseded, Ordering::SeqCst);
         result
@@ -101,14 +101,11 @@ impl Alarms {
         });
     }
 
-    fn read(&self) -> std::sync::RwLockReadGuard<'_, BTreeMap<(i32, u64), Origin>> {
-        self.raised.read().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// All alarms, or those of one type.
     pub fn list(&self, only: impl Into<i32>) -> Vec<AlarmMember> {
         let only = only.into();
-        self.read()
+        self.raised
+            .read()
             .keys()
             .filter(|(alarm, _)| only == i32::from(AlarmType::None) || *alarm == only)
             .map(|(alarm, member)| AlarmMember { member_id: *member, alarm: *alarm })
@@ -117,19 +114,19 @@ impl Alarms {
 
     /// Whether any member has raised this alarm.
     pub fn is_raised(&self, alarm: AlarmType) -> bool {
-        self.read().keys().any(|(raised, _)| *raised == i32::from(alarm))
+        self.raised.read().keys().any(|(raised, _)| *raised == i32::from(alarm))
     }
 
     /// The members that raised NOSPACE because of their quota or disk.
     pub fn over_quota(&self) -> Vec<u64> {
-        let raised = self.read();
+        let raised = self.raised.read();
         let by_quota = raised.iter().filter(|(_, origin)| **origin == Origin::Quota);
         by_quota.map(|((_, member), _)| *member).collect()
     }
 
     /// Returns an error if an active alarm rejects the command.
     pub fn admit(&self, command: &Command) -> Result<(), Status> {
-        if self.read().is_empty() {
+        if self.raised.read().is_empty() {
             return Ok(());
         }
         if self.is_raised(AlarmType::Corrupt) && changes_keys(command) {
@@ -143,7 +140,7 @@ impl Alarms {
 
     /// Like [`admit`](Self::admit), for an encoded entry that was not applied yet.
     pub fn admit_entry(&self, entry: &Bytes) -> Result<(), Status> {
-        if self.read().is_empty() {
+        if self.raised.read().is_empty() {
             return Ok(());
         }
         let batch = Batch::decode(entry.clone()).unwrap_or_default();
@@ -222,7 +219,7 @@ pub(crate) fn apply(state: &ReplicatedState, txn: &mut WriteTxn<'_>, request: &A
 /// Raises or disarms the NOSPACE alarm of a member because of its quota or disk.
 pub(crate) fn apply_quota(state: &ReplicatedState, txn: &mut WriteTxn<'_>, request: &QuotaAlarm) -> Output {
     let alarm = (i32::from(AlarmType::Nospace), request.member_id);
-    let mut raised = state.alarms.raised.write().unwrap_or_else(PoisonError::into_inner);
+    let mut raised = state.alarms.raised.write();
     if request.raised {
         raise(&mut raised, txn, alarm, Origin::Quota);
     } else if raised.get(&alarm) == Some(&Origin::Quota) {

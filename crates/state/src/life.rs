@@ -17,11 +17,11 @@
 //! Older versions neither store nor send the record. They are admitted by their ids alone.
 
 use std::collections::BTreeMap;
-use std::sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use api::MemberId;
 use backend::{Backend, Table, WriteTx};
 use bytes::Bytes;
+use parking_lot::RwLock;
 use prost::Message;
 
 use crate::{Fatal, Members};
@@ -82,7 +82,7 @@ impl Life {
     /// Reloads the record from the backend. This must happen before the members are reloaded.
     pub(crate) fn reload(&self, backend: &dyn Backend) -> Result<(), Fatal> {
         let record = LifeRecord::decode(backend.get(Table::Meta, KEY)?.unwrap_or_default());
-        self.write().record = record.map_err(|error| {
+        self.known.write().record = record.map_err(|error| {
             Fatal::Undecodable(format!(
                 "cannot decode the record of the cluster's life ({error}); see docs/recovery.md"
             ))
@@ -98,16 +98,8 @@ impl Life {
         tx.put(Table::Meta, KEY, &record.encode_to_vec());
     }
 
-    fn read(&self) -> RwLockReadGuard<'_, KnownLife> {
-        self.known.read().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn write(&self) -> RwLockWriteGuard<'_, KnownLife> {
-        self.known.write().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn change(&self, tx: &mut WriteTx, change: impl FnOnce(&mut LifeRecord)) {
-        let record = &mut self.write().record;
+        let record = &mut self.known.write().record;
         change(record);
         tx.put(Table::Meta, KEY, &record.encode_to_vec());
     }
@@ -117,22 +109,22 @@ impl Life {
     /// Its first log entry has the position of a restored state. So a restored leader would send it the log without
     /// that state, and must be refused before this member applies an entry.
     pub fn found(&self) {
-        self.write().is_founder = true;
+        self.known.write().is_founder = true;
     }
 
     /// The incarnation of this member.
     pub fn own(&self) -> u64 {
-        self.read().own
+        self.known.read().own
     }
 
     /// Whether the state contains the incarnation of this member.
     pub fn is_published(&self) -> bool {
-        self.read().record.incarnations.contains_key(&self.own_id)
+        self.known.read().record.incarnations.contains_key(&self.own_id)
     }
 
     /// Stores the incarnation of a member, unless it has one.
     pub(crate) fn publish(&self, tx: &mut WriteTx, member: u64, incarnation: u64) {
-        if incarnation != 0 && !self.read().record.incarnations.contains_key(&member) {
+        if incarnation != 0 && !self.known.read().record.incarnations.contains_key(&member) {
             self.change(tx, |record| _ = record.incarnations.insert(member, incarnation));
         }
     }
@@ -149,7 +141,7 @@ impl Life {
     /// # Errors
     /// Fails if the log and the state are from different lives.
     pub fn match_log(&self, stored: Option<u64>, new: u64, applied: u64) -> Result<u64, String> {
-        let known = &mut *self.write();
+        let known = &mut *self.known.write();
         let recorded = known.record.incarnations.get(&self.own_id).copied();
         known.own = match (stored, recorded) {
             (None | Some(0), None) => new,
@@ -172,7 +164,7 @@ impl Life {
     fn view(&self, members: &Members) -> LifeRecord {
         // In this order, the record is at least as new as the members.
         let has_state = !members.is_empty();
-        let known = self.read();
+        let known = self.known.read();
         let mut view = known.record.clone();
         view.start = view.start.or((has_state || known.is_founder).then_some(0));
         view.incarnations.insert(self.own_id, known.own);
@@ -181,7 +173,7 @@ impl Life {
 
     /// What the state has stored: its start, the mark of the last forced cluster, and the incarnations by member.
     pub fn stored(&self) -> (u64, u64, BTreeMap<u64, u64>) {
-        let record = &self.read().record;
+        let record = &self.known.read().record;
         (record.start.unwrap_or(0), record.forced_mark, record.incarnations.clone())
     }
 

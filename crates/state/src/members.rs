@@ -5,7 +5,6 @@
 //! not apply, such as for an unknown member, has no effect.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{PoisonError, RwLock, RwLockWriteGuard};
 
 use api::MemberId;
 use api::etcdserverpb::Member;
@@ -14,6 +13,7 @@ use api::internal::{
 };
 use backend::{Backend, Table};
 use mvcc::WriteTxn;
+use parking_lot::RwLock;
 use prost::Message as _;
 
 use crate::apply::Context;
@@ -63,47 +63,39 @@ impl Members {
     /// Reloads the records from the backend.
     pub(crate) fn reload(&self, backend: &dyn Backend, observer: &dyn Observer) -> Result<(), Fatal> {
         let known = KnownMembers::load(backend)?;
-        *self.write() = known;
+        *self.known.write() = known;
         self.report_change(observer);
         Ok(())
     }
 
-    fn read(&self) -> std::sync::RwLockReadGuard<'_, KnownMembers> {
-        self.known.read().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn write(&self) -> RwLockWriteGuard<'_, KnownMembers> {
-        self.known.write().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// All members, by ascending id.
     pub fn list(&self) -> Vec<Member> {
-        self.read().members.values().cloned().collect()
+        self.known.read().members.values().cloned().collect()
     }
 
     /// The member with this id.
     pub fn get(&self, id: u64) -> Option<Member> {
-        self.read().members.get(&id).cloned()
+        self.known.read().members.get(&id).cloned()
     }
 
     /// Whether the state has no members yet.
     pub fn is_empty(&self) -> bool {
-        self.read().members.is_empty()
+        self.known.read().members.is_empty()
     }
 
     /// The ids of removed members.
     pub fn removed(&self) -> BTreeSet<u64> {
-        self.read().removed.clone()
+        self.known.read().removed.clone()
     }
 
     /// Whether a member with this id was removed. Removed ids are never used again.
     pub fn is_removed(&self, id: u64) -> bool {
-        self.read().removed.contains(&id)
+        self.known.read().removed.contains(&id)
     }
 
     /// The role of this member.
     pub fn role(&self) -> MemberRole {
-        let known = self.read();
+        let known = self.known.read();
         match known.members.get(&self.own_id) {
             Some(member) if member.is_learner => MemberRole::Learner,
             Some(_) => MemberRole::Voter,
@@ -119,12 +111,12 @@ impl Members {
 
     /// The cluster version, as `major.minor.0`.
     pub fn version(&self) -> Option<String> {
-        self.read().version.clone()
+        self.known.read().version.clone()
     }
 
     /// The target version of a downgrade in progress, as `major.minor.0`.
     pub fn downgrade(&self) -> Option<String> {
-        self.read().downgrade.clone()
+        self.known.read().downgrade.clone()
     }
 
     fn report_change(&self, observer: &dyn Observer) {
@@ -134,7 +126,7 @@ impl Members {
     /// Stores the record of a new or changed member.
     fn record(&self, observer: &dyn Observer, txn: &mut WriteTxn<'_>, member: Member) {
         txn.tx().put(Table::Member, &member.id.to_be_bytes(), &member.encode_to_vec());
-        self.write().members.insert(member.id, member);
+        self.known.write().members.insert(member.id, member);
         self.report_change(observer);
     }
 
@@ -189,7 +181,7 @@ fn done(txn: &WriteTxn<'_>) -> Output {
 pub(crate) fn found(cx: Context<'_>, txn: &mut WriteTxn<'_>, request: MembersFound) -> Output {
     let members = &cx.state.members;
     let is_new = {
-        let known = members.read();
+        let known = members.known.read();
         known.members.is_empty() && known.removed.is_empty()
     };
     if is_new {
@@ -248,7 +240,7 @@ pub(crate) fn keep(cx: Context<'_>, txn: &mut WriteTxn<'_>, request: MembersKeep
         cx.state.life.force(txn.tx(), kept.id, request.mark);
         let known = cx.state.members.get(kept.id).unwrap_or(kept);
         txn.tx().delete(Table::RemovedMember, &known.id.to_be_bytes());
-        cx.state.members.write().removed.remove(&known.id);
+        cx.state.members.known.write().removed.remove(&known.id);
         cx.state.members.record(cx.observer, txn, Member { is_learner: false, ..known });
     }
     done(txn)
@@ -259,7 +251,7 @@ pub(crate) fn remove(cx: Context<'_>, txn: &mut WriteTxn<'_>, request: &MemberRe
     if members.get(request.id).is_some() {
         txn.tx().delete(Table::Member, &request.id.to_be_bytes());
         txn.tx().put(Table::RemovedMember, &request.id.to_be_bytes(), &[]);
-        let mut known = members.write();
+        let mut known = members.known.write();
         known.members.remove(&request.id);
         known.removed.insert(request.id);
         drop(known);
@@ -292,7 +284,7 @@ pub(crate) fn promote(cx: Context<'_>, txn: &mut WriteTxn<'_>, request: &MemberP
 
 pub(crate) fn set_version(cx: Context<'_>, txn: &mut WriteTxn<'_>, version: String) -> Output {
     txn.tx().put(Table::Cluster, VERSION_KEY, version.as_bytes());
-    cx.state.members.write().version = Some(version);
+    cx.state.members.known.write().version = Some(version);
     done(txn)
 }
 
@@ -300,11 +292,11 @@ pub(crate) fn set_version(cx: Context<'_>, txn: &mut WriteTxn<'_>, version: Stri
 pub(crate) fn set_downgrade(cx: Context<'_>, txn: &mut WriteTxn<'_>, target: String) -> Output {
     if target.is_empty() {
         txn.tx().delete(Table::Cluster, DOWNGRADE_KEY);
-        cx.state.members.write().downgrade = None;
+        cx.state.members.known.write().downgrade = None;
     } else {
         txn.tx().put(Table::Cluster, DOWNGRADE_KEY, target.as_bytes());
         tracing::info!(target_version = target, "the server is ready to downgrade");
-        cx.state.members.write().downgrade = Some(target);
+        cx.state.members.known.write().downgrade = Some(target);
     }
     done(txn)
 }

@@ -7,12 +7,12 @@
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
-use std::sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use api::internal::{HistoryQuota, PrefixQuota};
 use backend::{Backend, ReadTx, Table, WriteTx};
 use bytes::Bytes;
 use mvcc::{RangeOptions, Usage, WriteTxn};
+use parking_lot::{RwLock, RwLockReadGuard};
 use prost::Message as _;
 
 use crate::{
@@ -55,7 +55,7 @@ impl PrefixQuotas {
     /// Reloads the quotas from the backend, and counts the limited histories in its keyspace.
     pub(crate) fn reload(&self, backend: &dyn Backend, txn: &WriteTxn<'_>) -> Result<(), Fatal> {
         let quotas = Quotas::load(backend, |prefix, limit| HistoryLimit::count(txn, prefix, limit))?;
-        *self.write() = quotas;
+        *self.quotas.write() = quotas;
         Ok(())
     }
 
@@ -67,7 +67,7 @@ impl PrefixQuotas {
             return;
         }
         let (revision, compacted) = before;
-        let Quotas { by_prefix, histories } = &mut *self.write();
+        let Quotas { by_prefix, histories } = &mut *self.quotas.write();
         txn.for_each_growth(revision, |growth| {
             for quota in around(by_prefix, growth.key) {
                 if let Some(history) = histories.get_mut(&quota.prefix) {
@@ -80,13 +80,9 @@ impl PrefixQuotas {
         }
     }
 
-    fn write(&self) -> RwLockWriteGuard<'_, Quotas> {
-        self.quotas.write().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// The current quotas. The guard blocks changes of quotas, so callers keep it only briefly.
     pub fn read(&self) -> RwLockReadGuard<'_, Quotas> {
-        self.quotas.read().unwrap_or_else(PoisonError::into_inner)
+        self.quotas.read()
     }
 
     /// What a member must know to apply entries to a state with these quotas.
@@ -262,7 +258,7 @@ pub(crate) fn set(
     // The count may take long, so it runs without the lock.
     let is_new = history_bytes > 0 && state.prefix_quotas.read().history(&prefix).is_none();
     let counted = is_new.then(|| HistoryLimit::count(txn, &prefix, history_bytes)).transpose()?;
-    let mut quotas = state.prefix_quotas.write();
+    let mut quotas = state.prefix_quotas.quotas.write();
     let history = quotas.histories.remove(&prefix).or(counted).filter(|_| history_bytes > 0);
     if let Some(history) = history {
         quotas.histories.insert(prefix.clone(), history.with_limit(history_bytes));

@@ -13,8 +13,8 @@
 
 mod source_notes;
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, PoisonError, RwLock};
 
 use api::etcdserverpb::alarm_request::AlarmAction;
 use api::etcdserverpb::{AlarmMember, AlarmType};
@@ -25,6 +25,7 @@ pub use api::internal::standby_record::Phase;
 use api::internal::{StandbyRecord, StandbySource};
 use api::status::{self, Status};
 use backend::{Backend, Table, WriteTx};
+use parking_lot::RwLock;
 use prost::Message as _;
 
 pub use self::source_notes::{KeySample, SourceNotes};
@@ -73,9 +74,9 @@ impl Standby {
             )
         })?;
         let former = StandbyRecord::decode(backend.get(Table::Meta, FORMER_KEY)?.unwrap_or_default());
-        *self.former.write().unwrap_or_else(PoisonError::into_inner) = former.unwrap_or_default();
+        *self.former.write() = former.unwrap_or_default();
         let notes = SourceNotes::decode(backend.get(Table::Meta, NOTES_KEY)?.unwrap_or_default());
-        *self.notes.write().unwrap_or_else(PoisonError::into_inner) = notes.unwrap_or_default();
+        *self.notes.write() = notes.unwrap_or_default();
         if record != *self.record() {
             self.publish(record, observer);
         }
@@ -88,7 +89,7 @@ impl Standby {
     }
 
     pub(crate) fn publish(&self, record: StandbyRecord, observer: &dyn Observer) {
-        let mut current = self.record.write().unwrap_or_else(PoisonError::into_inner);
+        let mut current = self.record.write();
         self.is_active.store(record.phase() != Phase::Primary, Ordering::SeqCst);
         *current = Arc::new(record);
         drop(current);
@@ -97,18 +98,18 @@ impl Standby {
 
     pub(crate) fn keep_former(&self, tx: &mut WriteTx, record: &StandbyRecord) {
         tx.put(Table::Meta, FORMER_KEY, &record.encode_to_vec());
-        self.former.write().unwrap_or_else(PoisonError::into_inner).clone_from(record);
+        self.former.write().clone_from(record);
     }
 
     pub(crate) fn add_notes(&self, tx: &mut WriteTx, generation: u64, notes: SourceNotes) {
         let notes = SourceNotes { generation, ..notes }.or(self.notes(generation));
         tx.put(Table::Meta, NOTES_KEY, &notes.encode_to_vec());
-        *self.notes.write().unwrap_or_else(PoisonError::into_inner) = notes;
+        *self.notes.write() = notes;
     }
 
     /// The notes of a generation. They last until a later generation has notes.
     pub fn notes(&self, generation: u64) -> SourceNotes {
-        let notes = self.notes.read().unwrap_or_else(PoisonError::into_inner);
+        let notes = self.notes.read();
         if notes.generation == generation { notes.clone() } else { SourceNotes::default() }
     }
 
@@ -117,13 +118,13 @@ impl Standby {
         if self.notes(generation).is_forgotten {
             return None;
         }
-        let former = self.former.read().unwrap_or_else(PoisonError::into_inner);
+        let former = self.former.read();
         former.source.clone().filter(|_| Some(former.generation) == generation.checked_sub(1))
     }
 
     /// The current record.
     pub fn record(&self) -> Arc<StandbyRecord> {
-        Arc::clone(&self.record.read().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.record.read())
     }
 
     /// Whether the cluster is a standby.

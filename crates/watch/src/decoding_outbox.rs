@@ -1,6 +1,5 @@
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
 use api::etcdserverpb::WatchResponse;
+use parking_lot::Mutex;
 use prost::Message as _;
 
 use crate::Outbox;
@@ -26,22 +25,18 @@ impl DecodingOutbox {
     /// sends the events that it has missed.
     #[must_use]
     pub fn take(&self) -> Vec<WatchResponse> {
-        std::mem::take(&mut self.responses())
-    }
-
-    fn responses(&self) -> MutexGuard<'_, Vec<WatchResponse>> {
-        self.responses.lock().unwrap_or_else(PoisonError::into_inner)
+        std::mem::take(&mut self.responses.lock())
     }
 }
 
 impl Outbox for DecodingOutbox {
     fn push(&self, response: &[&[u8]]) {
         let response = WatchResponse::decode(bytes::Bytes::from(response.concat()));
-        self.responses().push(response.expect("the hub pushes encoded responses"));
+        self.responses.lock().push(response.expect("the hub pushes encoded responses"));
     }
 
     fn has_room(&self) -> bool {
-        self.responses().len() < self.capacity
+        self.responses.lock().len() < self.capacity
     }
 }
 

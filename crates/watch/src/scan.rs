@@ -1,9 +1,10 @@
 //! The scan of one chunk of history, which several reads may share.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
 use mvcc::Changes;
+use parking_lot::Mutex;
 
 /// The changes of consecutive revisions.
 pub(crate) type History = Arc<Vec<Changes>>;
@@ -67,7 +68,7 @@ impl Scan {
         &self,
         scan: impl Fn(i64) -> mvcc::Result<Option<Vec<Changes>>>,
     ) -> mvcc::Result<Option<History>> {
-        let mut history = self.history.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut history = self.history.lock();
         let found =
             history.clone().map_or_else(|| Ok(scan(self.from)?.map(Arc::new)), |chunk| Ok(Some(chunk)));
         *history = found.as_ref().ok().cloned().flatten();

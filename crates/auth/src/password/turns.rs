@@ -3,9 +3,10 @@
 //! The oldest caller is closest to its timeout. Under overload, serving it first would spend every run on a
 //! caller that gives up before the run ends.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use futures_channel::oneshot::{self, Sender};
+use parking_lot::Mutex;
 
 use super::lock;
 use crate::{Error, Result};

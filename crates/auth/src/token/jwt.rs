@@ -8,9 +8,10 @@ mod keys;
 pub(super) mod provider;
 mod seen;
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 pub(super) use self::keys::Keys;
@@ -67,7 +68,7 @@ impl Jwt {
 
     pub(super) fn identity(&self, token: &str, now: Duration) -> Result<Identity> {
         let (known, keys) = {
-            let current = self.lock();
+            let current = self.current.lock();
             (current.seen.get(token).cloned(), Arc::clone(&current.keys))
         };
         let claims = match known {
@@ -79,7 +80,7 @@ impl Jwt {
     }
 
     pub(super) fn issue(&self, identity: &Identity, now: Duration) -> Result<String> {
-        let keys = Arc::clone(&self.lock().keys);
+        let keys = Arc::clone(&self.current.lock().keys);
         let key = keys.private.as_ref().ok_or(Error::VerifyOnlyKey)?;
         let exp = now.saturating_add(self.options.ttl).as_secs();
         let claims = NewClaims { username: &identity.username, revision: identity.revision, exp };
@@ -89,9 +90,9 @@ impl Jwt {
 
     /// Reads the key files, and replaces the keys if the files have changed.
     pub(super) fn reload(&self) -> Result<()> {
-        let former = Arc::clone(&self.lock().keys);
+        let former = Arc::clone(&self.current.lock().keys);
         let Some(keys) = Keys::read_if_changed(&self.options, &former)? else { return Ok(()) };
-        *self.lock() = Current { keys: Arc::new(keys), seen: Seen::default() };
+        *self.current.lock() = Current { keys: Arc::new(keys), seen: Seen::default() };
         Ok(())
     }
 
@@ -102,17 +103,12 @@ impl Jwt {
             .and_then(|json| serde_json::from_str(str::from_utf8(&json).ok()?).ok())
             .ok_or(Error::InvalidAuthToken)?;
         let claims = Claims::try_from(raw)?;
-        let mut current = self.lock();
+        let mut current = self.current.lock();
         // Do not cache the token if the keys were replaced meanwhile.
         if Arc::ptr_eq(&current.keys, keys) {
             current.seen.insert(token, claims.clone());
         }
         Ok(claims)
-    }
-
-    /// Ignores poisoning: no change under the lock can panic half-way.
-    fn lock(&self) -> MutexGuard<'_, Current> {
-        self.current.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -2,9 +2,11 @@
 
 use std::collections::HashMap;
 use std::hash::BuildHasher as _;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::time::Duration;
+
+use parking_lot::RwLock;
 
 use super::secret::Secret;
 use crate::{Error, Identity, Result};
@@ -51,11 +53,11 @@ impl Simple {
     }
 
     pub(super) fn username(&self, token: &str, now: Duration) -> Option<Arc<str>> {
-        Self::valid(&self.read(), token, now).map(|entry| Arc::clone(&entry.username))
+        Self::valid(&self.known.read(), token, now).map(|entry| Arc::clone(&entry.username))
     }
 
     pub(super) fn identity(&self, token: &str, revision: u64, now: Duration) -> Result<Identity> {
-        let known = self.read();
+        let known = self.known.read();
         let entry = Self::valid(&known, token, now).ok_or(Error::InvalidAuthToken)?;
         let renewed_ms = milliseconds(now.saturating_add(self.ttl));
         // Avoids a write for each of many requests: they come from several cores.
@@ -68,7 +70,7 @@ impl Simple {
     pub(super) fn assign(&self, token: &str, username: &str, now: Duration) {
         let expires_ms = AtomicU64::new(milliseconds(now.saturating_add(self.ttl)));
         let entry = Entry { token: Secret::new(token), username: username.into(), expires_ms };
-        let mut known = self.write();
+        let mut known = self.known.write();
         if index(token).is_ok_and(|index| index > known.after) {
             let hash = known.tokens.hasher().hash_one(token);
             known.tokens.insert(hash, entry);
@@ -76,33 +78,24 @@ impl Simple {
     }
 
     pub(super) fn drop_user(&self, username: &str) {
-        self.write().tokens.retain(|_, entry| *entry.username != *username);
+        self.known.write().tokens.retain(|_, entry| *entry.username != *username);
     }
 
     pub(super) fn drop_all(&self) {
-        self.write().tokens.clear();
+        self.known.write().tokens.clear();
     }
 
     pub(super) fn begin_after(&self, index: u64) {
-        *self.write() = Known { tokens: HashMap::new(), after: index };
+        *self.known.write() = Known { tokens: HashMap::new(), after: index };
     }
 
     /// Checks under the read lock first, because usually no token has expired.
     pub(super) fn sweep(&self, now: Duration) {
         let now_ms = milliseconds(now);
         let is_over = |entry: &Entry| entry.expires_ms.load(Ordering::Relaxed) <= now_ms;
-        if self.read().tokens.values().any(is_over) {
-            self.write().tokens.retain(|_, entry| !is_over(entry));
+        if self.known.read().tokens.values().any(is_over) {
+            self.known.write().tokens.retain(|_, entry| !is_over(entry));
         }
-    }
-
-    /// Ignores poisoning: no change of the map can panic half-way.
-    fn read(&self) -> RwLockReadGuard<'_, Known> {
-        self.known.read().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn write(&self) -> RwLockWriteGuard<'_, Known> {
-        self.known.write().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -188,10 +181,10 @@ mod tests {
         assert_eq!(simple.username("abd.2", at(299)).as_deref(), Some("bob"));
         check(&simple, "abd.2", 300, None);
         simple.sweep(at(600));
-        assert_eq!(simple.read().tokens.len(), 1);
+        assert_eq!(simple.known.read().tokens.len(), 1);
         check(&simple, "abc.1", 898, None);
         simple.sweep(at(898));
-        assert!(simple.read().tokens.is_empty());
+        assert!(simple.known.read().tokens.is_empty());
     }
 
     #[test]

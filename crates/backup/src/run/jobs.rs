@@ -3,12 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use changes::Position;
 use client::Client;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::monitor::{Monitor, Side};
 use super::neighbours::Neighbours;
@@ -30,7 +31,7 @@ pub(super) struct Readable(Mutex<BTreeMap<Name, Stamp>>);
 
 impl Readable {
     pub(super) fn lock(&self) -> MutexGuard<'_, BTreeMap<Name, Stamp>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use parking_lot::Mutex;
 use serve::prometheus::Page;
 
 use crate::times;
@@ -65,7 +65,7 @@ impl Monitor {
     /// The metrics, in the text format of Prometheus.
     #[must_use]
     pub fn metrics(&self) -> String {
-        let status = self.lock();
+        let status = self.status.lock();
         let age = |time: i64| {
             let millis = (times::now() - if time > 0 { time } else { self.started }).abs();
             format!("{}.{:03}", millis / 1000, millis % 1000)
@@ -92,21 +92,17 @@ impl Monitor {
     /// Whether the store has a state that the source had after the start of this process.
     #[must_use]
     pub fn has_saved(&self) -> bool {
-        let status = self.lock();
+        let status = self.status.lock();
         status.saved_revision > 0 && status.saved_time >= self.started
     }
 
-    fn lock(&self) -> MutexGuard<'_, Status> {
-        self.status.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(super) fn update<T>(&self, change: impl FnOnce(&mut Status) -> T) -> T {
-        change(&mut self.lock())
+        change(&mut self.status.lock())
     }
 
     /// Records that the state of this revision and time is in the store.
     pub(crate) fn saved(&self, revision: i64, time: i64) {
-        let mut status = self.lock();
+        let mut status = self.status.lock();
         if time >= status.saved_time || times::is_future(status.saved_time) {
             (status.saved_revision, status.saved_time) = (revision, time);
         }
@@ -136,7 +132,7 @@ impl Monitor {
     }
 
     pub(super) fn failed(&self, side: Side, message: &str) {
-        let (now, mut status) = (times::now(), self.lock());
+        let (now, mut status) = (times::now(), self.status.lock());
         let (count, logged) = &mut status.failures[side as usize];
         *count += 1;
         if (now - *logged).abs() >= QUIET_MILLIS {

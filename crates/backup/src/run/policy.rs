@@ -4,10 +4,10 @@
 //! process only ever takes a longer retention from another process.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use api::GoDuration;
+use parking_lot::Mutex;
 
 use super::{Monitor, RunOptions};
 use crate::catalog::Chain;
@@ -65,12 +65,12 @@ impl Policy {
     /// The time by which objects expire.
     pub(super) fn now(&self) -> i64 {
         let window = self.retention().map_or(i64::MAX, |retention| retention.millis);
-        let mut clock = self.clock.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut clock = self.clock.lock();
         clock.now(times::millis(self.origin.elapsed()), times::now(), window)
     }
 
     pub(super) fn retention(&self) -> Option<Retention> {
-        *self.retention.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.retention.lock()
     }
 
     pub(super) fn log(&self, monitor: &Monitor) {
@@ -88,7 +88,7 @@ impl Policy {
     /// Returns to the retention that the source's cluster records, if the newest chain is that of a copy with a shorter one.
     pub(super) fn consider_source(&self, cluster: u64, monitor: &Monitor) {
         let Some(&recorded) = self.recorded.get(&cluster) else { return };
-        let mut own = self.retention.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut own = self.retention.lock();
         if own.is_some_and(|own| recorded.millis > own.millis) {
             *own = Some(recorded);
             drop(own);
@@ -101,7 +101,7 @@ impl Policy {
         let Some(other) = segment.header.retention.filter(|_| segment.name.until > self.started) else {
             return;
         };
-        let mut own = self.retention.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut own = self.retention.lock();
         if own.is_none_or(|own| other.millis > own.millis && (self.is_inherited || other.chosen > own.chosen))
         {
             *own = Some(other);

@@ -3,7 +3,7 @@
 //! rustls refuses a server that presents the certificate of a CA, even a trusted one. But `openssl req -x509` creates
 //! such certificates, so these servers are verified as the members of a cluster are.
 
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -11,6 +11,7 @@ use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpRequest, HttpResponse, HttpService, ReqwestConnector,
 };
 use object_store::{Certificate, ClientConfigKey, ClientOptions};
+use parking_lot::Mutex;
 use reqwest::{NoProxy, Proxy};
 
 use super::responses::CheckedClient;
@@ -66,24 +67,20 @@ impl HttpConnector for CaBundle {
 struct RenewingClient(Mutex<Arc<BundleClient>>);
 
 impl RenewingClient {
-    fn current(&self) -> MutexGuard<'_, Arc<BundleClient>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Keeps the old client if rustls rejects the bundle.
     fn renew(&self, bundle: CaBundle) {
-        let mut current = self.current();
+        let mut current = self.0.lock();
         if let Ok(client) = BundleClient::new(bundle, current.options.clone()) {
             *current = Arc::new(client);
         }
     }
 
     async fn send(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
-        let changed = self.current().bundle.changed();
+        let changed = self.0.lock().bundle.changed();
         if let Some(bundle) = changed {
             self.renew(bundle);
         }
-        let client = Arc::clone(&self.current());
+        let client = Arc::clone(&self.0.lock());
         let response = client.send(request).await;
         if response.as_ref().is_err_and(|error| has_cause(error, "InvalidCertificate")) {
             self.renew(client.bundle.clone());

@@ -10,8 +10,9 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 
 use crate::occurrence::{Cursor, Occurrence};
@@ -75,15 +76,11 @@ pub(crate) enum NextChange {
 }
 
 impl RecentChanges {
-    fn lock(&self) -> MutexGuard<'_, KeptChanges> {
-        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Begins to keep the changes from this revision on. The changes since the last published one are missing,
     /// so all waiters read them from the history.
     pub(crate) fn restart(&self, revision: i64) {
         self.accounts.send_replace(());
-        let mut kept = self.lock();
+        let mut kept = self.kept.lock();
         let (first, last_id) = (Cursor::at(revision), kept.last_id);
         let old = std::mem::replace(
             &mut *kept,
@@ -97,7 +94,7 @@ impl RecentChanges {
 
     /// Keeps the next change, and wakes its waiters.
     pub(crate) fn publish(&self, occurrence: Occurrence) {
-        let (occurrence, mut kept) = (Arc::new(occurrence), self.lock());
+        let (occurrence, mut kept) = (Arc::new(occurrence), self.kept.lock());
         kept.wake_all(&occurrence);
         kept.next = occurrence.cursor.next();
         kept.path_bytes += occurrence.path.as_str().len();
@@ -114,7 +111,7 @@ impl RecentChanges {
     pub(crate) async fn next(&self, interest: &Interest, from: Cursor) -> NextChange {
         let (sender, receiver) = oneshot::channel();
         let _subscription = {
-            let mut kept = self.lock();
+            let mut kept = self.kept.lock();
             if from < kept.first {
                 return NextChange::InHistory(from);
             }
@@ -134,7 +131,7 @@ impl RecentChanges {
     /// The number of paths that have waiters.
     #[cfg(test)]
     pub(crate) fn awaited_paths(&self) -> usize {
-        self.lock().waiters.len()
+        self.kept.lock().waiters.len()
     }
 }
 
@@ -185,7 +182,7 @@ struct Subscription<'a> {
 
 impl Drop for Subscription<'_> {
     fn drop(&mut self) {
-        let mut kept = self.recent_changes.lock();
+        let mut kept = self.recent_changes.kept.lock();
         let Some(waiters) = kept.waiters.get_mut(self.path) else { return };
         waiters.remove(&self.key);
         if waiters.is_empty() {

@@ -10,12 +10,13 @@
 //! | `/2` | users and roles |
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use api::etcdserverpb::{LeaseGrantResponse, PutRequest, TxnRequest};
 use api::mvccpb::KeyValue;
 use bytes::Bytes;
 use futures_util::FutureExt as _;
+use parking_lot::Mutex;
 use prost::Message;
 use serde::Deserialize;
 use time::OffsetDateTime;
@@ -127,10 +128,6 @@ impl Replay {
         Ok(Self(Arc::new(Mutex::new(memory))))
     }
 
-    fn memory(&self) -> MutexGuard<'_, Memory> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Applies a request from the log: an encoded `etcdserverpb.Request`. One that etcd has refused is
     /// refused here, too.
     ///
@@ -164,12 +161,12 @@ impl Replay {
 
     /// Counts changes of the members, which raise the index of the store.
     pub fn skip(&mut self, changes: i64) {
-        self.memory().revision += changes;
+        self.0.lock().revision += changes;
     }
 
     /// Deletes the nodes that have expired at this time, each at an index of its own.
     fn expire(&self, time: i64) {
-        let mut memory = self.memory();
+        let mut memory = self.0.lock();
         let node = |kv: &KeyValue| match place(&kv.key)? {
             Place::File(path) => Some(Stored::new(path, false, kv)),
             Place::Directory(path) => Some(Stored::new(path, true, kv)),
@@ -193,7 +190,7 @@ impl Replay {
     /// The index of the last change.
     #[must_use]
     pub fn index(&self) -> i64 {
-        self.memory().revision
+        self.0.lock().revision
     }
 
     /// Whether there are no nodes, users and roles.
@@ -215,7 +212,7 @@ impl Replay {
             NodePath::new(top).relative(path).map(NodePath::new).filter(|path| !path.is_root())
         };
         let mut puts = Vec::new();
-        for kv in self.memory().keys.values() {
+        for kv in self.0.lock().keys.values() {
             let (path, dir) = match place(&kv.key) {
                 Some(Place::File(path)) => (path, false),
                 Some(Place::Directory(path)) => (path, true),
@@ -289,7 +286,7 @@ impl Keyspace for Replay {
         let answer = match method {
             "/etcdserverpb.KV/Txn" => {
                 let txn = TxnRequest::decode(&*request).map_err(Refusal::internal)?;
-                self.memory().txn(txn).0.encode_to_vec()
+                self.0.lock().txn(txn).0.encode_to_vec()
             }
             // The log has the time at which a node expires, so all may have the same lease.
             "/etcdserverpb.Lease/LeaseGrant" => {

@@ -7,11 +7,12 @@
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard};
 
 use backend::{Backend, Cursor, DiskBackend, Error, Options, ReadTx, Result, Size, Table, WriteTx};
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard, RwLock};
 
 use super::directory::{Directory, JOURNAL, STATE, failure};
 use super::journal::{self, FIRST_RECORD, FORMAT, JOURNAL_BYTES, Mark};
@@ -102,11 +103,7 @@ impl JournaledBackend {
     }
 
     pub(super) fn journal(&self) -> MutexGuard<'_, JournalFile> {
-        self.journal.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn overlay(&self) -> RwLockReadGuard<'_, Overlay> {
-        self.overlay.read().unwrap_or_else(PoisonError::into_inner)
+        self.journal.lock()
     }
 
     pub(super) fn is_stalled(&self) -> bool {
@@ -154,7 +151,7 @@ impl JournaledBackend {
     fn apply(&self, tx: &WriteTx) -> Result<()> {
         self.unflushed_bytes.fetch_add(journal::changes_bytes(tx), Relaxed);
         if self.unless_stalled(|state| state.commit_borrowed(tx))?.is_none() {
-            self.overlay.write().unwrap_or_else(PoisonError::into_inner).commit(tx);
+            self.overlay.write().commit(tx);
         }
         Ok(())
     }
@@ -195,20 +192,20 @@ impl Backend for JournaledBackend {
     }
 
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>> {
-        Ok(self.overlay().get(table, key, self.state.get(table, key)?))
+        Ok(self.overlay.read().get(table, key, self.state.get(table, key)?))
     }
 
     fn get_in_memory(&self, table: Table, key: &[u8]) -> Option<Bytes> {
-        self.overlay().get(table, key, self.state.get_in_memory(table, key))
+        self.overlay.read().get(table, key, self.state.get_in_memory(table, key))
     }
 
     fn multi_get(&self, table: Table, keys: &[&[u8]]) -> Result<Vec<Option<Bytes>>> {
-        let (overlay, below) = (self.overlay(), self.state.multi_get(table, keys)?);
+        let (overlay, below) = (self.overlay.read(), self.state.multi_get(table, keys)?);
         Ok(keys.iter().zip(below).map(|(key, below)| overlay.get(table, key, below)).collect())
     }
 
     fn scan<'a>(&'a self, table: Table, from: &[u8], to: Option<&[u8]>) -> Result<Box<dyn Cursor + 'a>> {
-        Ok(self.overlay().scan(table, from, to, self.state.scan(table, from, to)?))
+        Ok(self.overlay.read().scan(table, from, to, self.state.scan(table, from, to)?))
     }
 
     fn last(&self, table: Table) -> Result<Option<(Bytes, Bytes)>> {
@@ -224,7 +221,7 @@ impl Backend for JournaledBackend {
     }
 
     fn read<'a>(&'a self) -> Result<Box<dyn ReadTx + 'a>> {
-        Ok(Box::new(MergedReadTx { overlay: self.overlay().clone(), below: self.state.read()? }))
+        Ok(Box::new(MergedReadTx { overlay: self.overlay.read().clone(), below: self.state.read()? }))
     }
 
     fn size(&self) -> Result<Size> {

@@ -177,7 +177,7 @@ impl Disk {
 
     /// A snapshot keeps the files that it reads, so a rewrite would only take space.
     fn has_snapshot(&self) -> bool {
-        self.access.backend.try_write().is_err()
+        self.access.backend.try_write().is_none()
     }
 
     /// On a short disk, tombstones are added only when a rewrite can follow.

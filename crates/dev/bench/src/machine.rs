@@ -10,10 +10,6 @@ use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::thread;
 use std::time::Duration;
 
-use anyhow::Result;
-use rustix::process::Pid;
-use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
-
 use crate::server::now;
 
 /// How often the thread of [`Pauses`] wakes up.
@@ -49,43 +45,6 @@ impl Pauses {
     /// The longest pause of the machine so far.
     pub(crate) fn longest(&self) -> Duration {
         Duration::from_micros(self.longest_micros.load(Relaxed))
-    }
-}
-
-/// Gives servers half of the cores, and this thread and its new processes the other half, until this is dropped.
-#[derive(Debug)]
-pub(crate) struct SeparateCores {
-    all: CpuSet,
-}
-
-impl SeparateCores {
-    /// With one core, this changes nothing.
-    pub(crate) fn from(servers: &[u32]) -> Result<Self> {
-        let all = sched_getaffinity(None)?;
-        let cores: Vec<usize> = (0..CpuSet::MAX_CPU).filter(|core| all.is_set(*core)).collect();
-        let [theirs, ours] = [&cores[..cores.len().div_ceil(2)], &cores[cores.len() / 2..]].map(|cores| {
-            let mut set = CpuSet::new();
-            cores.iter().for_each(|core| set.set(*core));
-            set
-        });
-        let threads = servers.iter().map(|server| std::fs::read_dir(format!("/proc/{server}/task")));
-        for thread in threads.collect::<Result<Vec<_>, _>>()?.into_iter().flatten() {
-            let id = thread?.file_name().to_string_lossy().parse()?;
-            match sched_setaffinity(Pid::from_raw(id), &theirs) {
-                // The thread has ended.
-                Err(rustix::io::Errno::SRCH) => {}
-                result => result?,
-            }
-        }
-        sched_setaffinity(None, &ours)?;
-        Ok(Self { all })
-    }
-}
-
-impl Drop for SeparateCores {
-    fn drop(&mut self) {
-        // This fails only if cores were taken from the process meanwhile.
-        sched_setaffinity(None, &self.all).unwrap_or_default();
     }
 }
 

@@ -77,16 +77,6 @@ pub(crate) fn device_written(directory: &Path) -> Option<u64> {
     Some(sectors * 512)
 }
 
-/// Gives all threads of a process the lowest priority.
-pub(crate) fn lower_priority(pid: u32) -> Result<()> {
-    for thread in fs::read_dir(format!("/proc/{pid}/task"))? {
-        let id = rustix::process::Pid::from_raw(thread?.file_name().to_string_lossy().parse()?);
-        // The thread may have ended.
-        rustix::process::setpriority_process(id, 19).ok();
-    }
-    Ok(())
-}
-
 /// The CPU time so far of the thread with this name, if the process has one.
 pub(crate) fn thread_cpu(pid: u32, name: &str) -> Option<Duration> {
     let threads = fs::read_dir(format!("/proc/{pid}/task")).ok()?.flatten();

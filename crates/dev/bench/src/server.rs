@@ -285,13 +285,6 @@ impl Server {
         self.members[0].child.as_ref().map(Child::id)
     }
 
-    /// The process id and the data directory of each running member.
-    pub(crate) fn processes(&self) -> impl Iterator<Item = (u32, PathBuf)> {
-        self.members
-            .iter()
-            .filter_map(|member| Some((member.child.as_ref()?.id(), self.directory.join(&member.name))))
-    }
-
     /// Sends a signal to all members and waits until they have exited.
     pub(crate) async fn stop(&mut self, signal: &str) -> Result<()> {
         for member in &mut self.members {

@@ -1,6 +1,6 @@
 //! Runs the structures that threads share under many schedules, in ordinary tests.
 //!
-//! A crate imports its locks and atomics from [`sync`] under `cfg(test)`, and from the standard library otherwise.
+//! A crate imports its locks and atomics from [`sync`] under `cfg(test)`, and the real ones otherwise.
 //! Within [`check`], [shuttle] may switch threads before and after each of their operations. In other tests they
 //! behave like the types that they wrap.
 //!

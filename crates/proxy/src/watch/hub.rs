@@ -1,13 +1,14 @@
 //! The watches of members: which link carries them, and which clients share them.
 
 use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use api::etcdserverpb::watch_request::RequestUnion;
 use api::etcdserverpb::{ResponseHeader, WatchCancelRequest, WatchResponse};
 use api::status::{NO_LEADER, NOT_SUPPORTED_FOR_LEARNER, REQUEST_TOO_MANY_REQUESTS};
 use client::Namespace;
+use parking_lot::{Mutex, MutexGuard};
 use prost::Message as _;
 use tokio::sync::{mpsc, oneshot};
 use tonic::{Code, Status};
@@ -60,7 +61,7 @@ impl Hub {
     }
 
     pub(super) fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     pub(super) fn next_id(&self) -> u64 {

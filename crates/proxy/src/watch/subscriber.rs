@@ -1,11 +1,12 @@
 //! A client that watches: its queue of responses and its watches.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 use serve::{ClientMemory, ConnectionId};
 use tokio::sync::Notify;
 use tonic::Status;
@@ -95,11 +96,7 @@ impl Subscriber {
     }
 
     pub(super) fn watches(&self) -> MutexGuard<'_, Watches> {
-        self.watches.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn queue(&self) -> MutexGuard<'_, Queue> {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+        self.watches.lock()
     }
 
     pub(super) fn has_left(&self) -> bool {
@@ -118,7 +115,7 @@ impl Subscriber {
 
     /// Queues the answer to a request. Requests are only read while there is room.
     pub(super) fn push(&self, response: Bytes, watch_id: i64) {
-        let mut queue = self.queue();
+        let mut queue = self.queue.lock();
         queue.add(self.counted(response, 1), watch_id);
         wake(queue);
     }
@@ -132,7 +129,7 @@ impl Subscriber {
         watch_id: i64,
         behind: impl FnOnce() -> Resume,
     ) -> bool {
-        let mut queue = self.queue();
+        let mut queue = self.queue.lock();
         if !queue.has_room() {
             queue.behind.push(behind());
             return false;
@@ -146,13 +143,13 @@ impl Subscriber {
 
     /// Ends the stream after the queued responses.
     pub(super) fn end(&self, status: Status) {
-        let mut queue = self.queue();
+        let mut queue = self.queue.lock();
         queue.end.get_or_insert(status);
         wake(queue);
     }
 
     pub(super) fn has_room(&self) -> bool {
-        self.queue().has_room()
+        self.queue.lock().has_room()
     }
 
     /// Waits until there is room again after the queue was full.
@@ -162,16 +159,16 @@ impl Subscriber {
 
     /// The watches to continue.
     pub(super) fn take_behind(&self) -> Vec<Resume> {
-        std::mem::take(&mut self.queue().behind)
+        std::mem::take(&mut self.queue.lock().behind)
     }
 
     /// Forgets a watch that waits to continue.
     pub(super) fn forget_behind(&self, watch_id: i64) {
-        self.queue().behind.retain(|resume| resume.watch_id != watch_id);
+        self.queue.lock().behind.retain(|resume| resume.watch_id != watch_id);
     }
 
     pub(super) fn poll_next(&self, cx: &Context<'_>) -> Poll<Option<Result<Answer, Status>>> {
-        let mut queue = self.queue();
+        let mut queue = self.queue.lock();
         let Some(answer) = queue.answers.pop_front() else {
             if let Some(status) = queue.end.clone() {
                 return Poll::Ready(Some(Err(status)));

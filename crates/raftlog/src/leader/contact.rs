@@ -3,11 +3,11 @@
 //! openraft keeps reporting a leader long after it has gone silent, so this module checks whether there is a
 //! working one.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::rt::Instant as _;
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -32,7 +32,7 @@ pub(crate) struct Contact {
 impl Contact {
     /// Records that a leader has sent entries or a heartbeat that were accepted.
     pub(crate) fn heard(&self, leader: u64) {
-        let mut heard = self.heard.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut heard = self.heard.lock();
         let before = heard.replace((leader, Instant::now()));
         if before.is_none_or(|(before, _)| before != leader) {
             self.met.notify_one();
@@ -46,7 +46,7 @@ impl Contact {
 
     /// How long ago this leader was heard; `None` if another one was heard since, or none.
     pub(crate) fn age(&self, leader: u64) -> Option<Duration> {
-        let heard = *self.heard.lock().unwrap_or_else(PoisonError::into_inner);
+        let heard = *self.heard.lock();
         heard.filter(|(heard, _)| *heard == leader).map(|(_, at)| at.elapsed())
     }
 }

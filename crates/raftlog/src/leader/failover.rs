@@ -28,12 +28,13 @@
 //! that have lost the leader, the one with the longer log requests votes, or the one with the greater id. A
 //! follower that stands already goes first.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::raft::TransferLeaderRequest;
+use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tonic::Status;
 
@@ -79,7 +80,7 @@ impl Failover {
                 Some(()) = self.silence(followed) => {}
                 changed = leadership.changed() => if changed.is_err() { return } else { continue },
             }
-            let Some(leader) = self.leader().filter(|leader| *self.opposed() != Some(*leader)) else {
+            let Some(leader) = self.leader().filter(|leader| *self.opposed.lock() != Some(*leader)) else {
                 continue;
             };
             tokio::select! {
@@ -108,10 +109,6 @@ impl Failover {
         (self.is_enabled && vote.committed && vote.leader_id.voted_for != self.id).then_some(vote)
     }
 
-    fn opposed(&self) -> MutexGuard<'_, Option<Vote>> {
-        self.opposed.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn last(&self) -> Option<LogIdRecord> {
         self.log.positions().last.map(LogIdRecord::new)
     }
@@ -132,7 +129,7 @@ impl Failover {
         }
         tracing::info!(leader = %format!("{leader:x}"), "the process of the leader has ended; starting an election");
         let request = TransferLeaderRequest::<TypeConfig>::new(vote, self.id, None);
-        *self.opposed() = Some(vote);
+        *self.opposed.lock() = Some(vote);
         // An error means that openraft has stopped, or that there is another leader.
         self.raft.handle_transfer_leader(request).await.ok();
     }
@@ -178,7 +175,7 @@ impl Failover {
         let position = |last: Option<LogIdRecord>| last.map(LogIdRecord::into_log_id);
         let stands = lost
             && self.membership.borrow().voters.contains(&self.id)
-            && (*self.opposed() == leader
+            && (*self.opposed.lock() == leader
                 || (position(self.last()), self.id) > (position(request.last), from));
         if stands {
             self.suspicion.notify_one();

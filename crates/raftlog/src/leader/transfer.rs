@@ -1,13 +1,14 @@
 //! Leader transfer: on request, and when the [policy](super::policy) decides it.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::raft::VoteRequest;
 use openraft::rt::Instant as _;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -109,7 +110,7 @@ impl Transfer {
             return Ok(());
         }
         let facts = self.facts();
-        if let Some(reason) = self.policy().objection(&facts, to) {
+        if let Some(reason) = self.policy.lock().objection(&facts, to) {
             return Err(TransferError::Unfit { to, reason });
         }
         // The transfer must end even if the caller leaves.
@@ -149,10 +150,6 @@ impl Transfer {
         Err(TransferError::TimedOut)
     }
 
-    fn policy(&self) -> MutexGuard<'_, Policy> {
-        self.policy.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// The facts without the time.
     fn facts(&self) -> Facts {
         let (metrics, progress) = (self.raft.server_metrics().borrow_watched().clone(), self.progress());
@@ -184,14 +181,14 @@ impl Transfer {
     /// See [`Node::successor`](crate::Node::successor).
     pub(crate) fn successor(&self) -> Option<u64> {
         let facts = self.facts();
-        self.policy().successor(&facts)
+        self.policy.lock().successor(&facts)
     }
 
     /// Carries out the decisions of the policy. Runs until openraft stops.
     pub(crate) async fn follow_policy(self) {
         let started = Instant::now();
         while self.leadership.has_changed().is_ok() {
-            self.reach.rests.store(self.policy().rests(started.elapsed()), Ordering::Relaxed);
+            self.reach.rests.store(self.policy.lock().rests(started.elapsed()), Ordering::Relaxed);
             while_alone(self.id, self.leadership.clone(), self.membership.clone()).await;
             self.ticks.wait(self.election_timeout / 10).await;
             let voters = self.membership.borrow().voters.clone();
@@ -202,7 +199,7 @@ impl Transfer {
                 continue;
             }
             let facts = Facts { now: started.elapsed(), ..self.facts() };
-            let Some(decision) = self.policy().decide(&facts) else { continue };
+            let Some(decision) = self.policy.lock().decide(&facts) else { continue };
             announce(decision);
             self.reach.set_unreachable(decision.reason == Reason::Unreachable);
             let moved = self.clone().run(decision.to).await;
@@ -210,7 +207,7 @@ impl Transfer {
             if let (Err(error), false) = (&moved, facts.is_removed) {
                 tracing::warn!(%error, "cannot transfer the leadership");
             }
-            self.policy().ended(decision, moved.is_ok(), started.elapsed());
+            self.policy.lock().ended(decision, moved.is_ok(), started.elapsed());
             // This member may be the leader again by now, in another term.
             self.reach.forget();
         }

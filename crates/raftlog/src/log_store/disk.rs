@@ -8,9 +8,9 @@
 use std::fs::{File, TryLockError};
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
-use std::sync::{PoisonError, RwLock};
 
 use bytes::Bytes;
+use parking_lot::RwLock;
 use rocksdb::inspect;
 use rocksdb::{
     ColumnFamily, ColumnFamilyDescriptor, DB, DBCompressionType, DBRecoveryMode, Direction, ErrorKind,
@@ -251,7 +251,7 @@ impl RocksDisk {
     }
 
     fn with<T>(&self, operation: &'static str, f: impl FnOnce(&OpenDisk) -> Result<T, Fault>) -> Result<T> {
-        let open = self.open.read().unwrap_or_else(PoisonError::into_inner);
+        let open = self.open.read();
         let Some(open) = &*open else {
             let message = "the log is closed".to_owned();
             return Err(Error::Io { operation, path: self.path.clone(), message });
@@ -371,7 +371,7 @@ impl Disk for RocksDisk {
     }
 
     fn close(&self) {
-        let open = self.open.write().unwrap_or_else(PoisonError::into_inner).take();
+        let open = self.open.write().take();
         if let Some(Err(error)) = open.as_ref().and_then(|open| open.synced.as_ref()).map(Synced::sync) {
             tracing::warn!(%error, "cannot sync the number of the last change of the log");
         }

@@ -1,10 +1,8 @@
 //! Tracks which entries of the log are durable.
 
-use std::sync::PoisonError;
-
 use tokio::sync::Notify;
 
-use crate::sync::{Mutex, MutexGuard};
+use crate::sync::Mutex;
 
 /// The boundary between entries that are durable and entries that a crash may lose.
 ///
@@ -38,19 +36,19 @@ impl Durable {
 
     /// Starts a new epoch, in which no entry from `next` on is durable.
     pub(crate) fn truncate(&self, next: u64) -> u64 {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.next = state.next.min(next);
         state.epoch += 1;
         state.epoch
     }
 
     pub(crate) fn epoch(&self) -> u64 {
-        self.lock().epoch
+        self.state.lock().epoch
     }
 
     /// Records that all entries below `next` are durable, as of this epoch.
     pub(crate) fn advance(&self, epoch: u64, next: u64) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if epoch == state.epoch && next > state.next {
             state.next = next;
             drop(state);
@@ -60,17 +58,17 @@ impl Durable {
 
     /// Wakes all waiting threads, because the writer has ended.
     pub(crate) fn close(&self) {
-        self.lock().closed = true;
+        self.state.lock().closed = true;
         self.advanced.notify_waiters();
     }
 
     pub(crate) fn is_closed(&self) -> bool {
-        self.lock().closed
+        self.state.lock().closed
     }
 
     /// The first index that is not durable.
     pub(crate) fn next(&self) -> u64 {
-        self.lock().next
+        self.state.lock().next
     }
 
     /// Waits until the entry at `index` is durable. Returns the first index that is not, or `None` if the
@@ -79,16 +77,12 @@ impl Durable {
         loop {
             // Created before the check, so that no later change is missed.
             let advanced = self.advanced.notified();
-            let Boundary { next, closed, .. } = *self.lock();
+            let Boundary { next, closed, .. } = *self.state.lock();
             if next > index || closed {
                 return (next > index).then_some(next);
             }
             advanced.await;
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Boundary> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

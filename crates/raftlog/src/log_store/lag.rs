@@ -24,8 +24,10 @@
 //!   by [`ROOM`] times that size.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use parking_lot::Mutex;
 
 use crate::config::Config;
 use crate::log_store::durable::Durable;
@@ -109,7 +111,7 @@ impl Lag {
 
     /// Records that a snapshot is being sent to a member. From now on the log is kept for it.
     pub(crate) fn send_state(&self, to: u64) -> SnapshotTransfer<'_> {
-        let mut receivers = self.receivers();
+        let mut receivers = self.receivers.lock();
         match receivers.get_mut(&to) {
             // A retry does not reset the limits.
             Some(Receiver::Receiving { attempts, .. }) => *attempts += 1,
@@ -123,7 +125,7 @@ impl Lag {
 
     /// Records that the log of a member reaches `index`.
     pub(crate) fn reached(&self, member: u64, index: u64) {
-        let mut receivers = self.receivers();
+        let mut receivers = self.receivers.lock();
         let Some(Receiver::CatchingUp { behind, end, backlog_end, .. }) = receivers.get_mut(&member) else {
             return;
         };
@@ -144,7 +146,7 @@ impl Lag {
             let most = size.saturating_add(self.snapshot_bytes).saturating_mul(times);
             written.saturating_sub(since) <= most
         };
-        let mut receivers = self.receivers();
+        let mut receivers = self.receivers.lock();
         receivers.retain(|_, receiver| match *receiver {
             Receiver::Receiving { attempts, since, size } => attempts > 0 && has_room(since, size, 1),
             Receiver::CatchingUp { end, since, size, .. } => {
@@ -152,10 +154,6 @@ impl Lag {
             }
         });
         !receivers.is_empty()
-    }
-
-    fn receivers(&self) -> MutexGuard<'_, BTreeMap<u64, Receiver>> {
-        self.receivers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -169,20 +167,20 @@ pub(crate) struct SnapshotTransfer<'a> {
 impl SnapshotTransfer<'_> {
     /// Sets the size of the snapshot.
     pub(crate) fn set_size(&self, bytes: u64) {
-        if let Some(Receiver::Receiving { size, .. }) = self.lag.receivers().get_mut(&self.to) {
+        if let Some(Receiver::Receiving { size, .. }) = self.lag.receivers.lock().get_mut(&self.to) {
             *size = bytes;
         }
     }
 
     /// Whether the log is still kept for the member.
     pub(crate) fn is_kept(&self) -> bool {
-        self.lag.receivers().contains_key(&self.to)
+        self.lag.receivers.lock().contains_key(&self.to)
     }
 
     /// Records that the member has received the complete snapshot.
     pub(crate) fn arrived(self) {
         let (end, since) = (self.lag.durable.next(), self.lag.log.bytes());
-        if let Some(receiver) = self.lag.receivers().get_mut(&self.to) {
+        if let Some(receiver) = self.lag.receivers.lock().get_mut(&self.to) {
             let (Receiver::Receiving { size, .. } | Receiver::CatchingUp { size, .. }) = *receiver;
             *receiver = Receiver::CatchingUp { behind: u64::MAX, end, backlog_end: end, since, size };
         }
@@ -191,7 +189,7 @@ impl SnapshotTransfer<'_> {
 
 impl Drop for SnapshotTransfer<'_> {
     fn drop(&mut self) {
-        if let Some(Receiver::Receiving { attempts, .. }) = self.lag.receivers().get_mut(&self.to) {
+        if let Some(Receiver::Receiving { attempts, .. }) = self.lag.receivers.lock().get_mut(&self.to) {
             *attempts = attempts.saturating_sub(1);
         }
     }

@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use super::disk::{Disk, DiskChange, Meta};
 use crate::application::LogId;
@@ -27,25 +29,25 @@ impl MemoryLog {
     /// Another disk with what a power failure at this moment would leave.
     #[must_use]
     pub fn copy(&self) -> Self {
-        Self(Arc::new(Mutex::new(Contents { failing: None, ..self.contents().clone() })))
+        Self(Arc::new(Mutex::new(Contents { failing: None, ..self.0.lock().clone() })))
     }
 
     /// Lets the next write report an error. If `is_written`, its data is on the disk nevertheless.
     pub fn fail_next_write(&self, is_written: bool) {
-        self.contents().failing = Some(is_written);
+        self.0.lock().failing = Some(is_written);
     }
 
     /// The last entry on the disk, even if it was purged.
     #[must_use]
     pub fn last(&self) -> Option<LogId> {
-        let last = self.contents().entries.values().next_back().map(LogEntry::position);
+        let last = self.0.lock().entries.values().next_back().map(LogEntry::position);
         last.max(super::position(self, Meta::Purged).ok().flatten())
     }
 
     /// The term and the encoded form of an entry on the disk.
     #[must_use]
     pub fn entry(&self, index: u64) -> Option<(u64, Vec<u8>)> {
-        let contents = self.contents();
+        let contents = self.0.lock();
         let entry = contents.entries.get(&index)?;
         Some((entry.position().term, prost::Message::encode_to_vec(&record::EntryRecord::new(entry))))
     }
@@ -53,12 +55,8 @@ impl MemoryLog {
     /// The vote on the disk: its term, its candidate, and whether that candidate has won.
     #[must_use]
     pub fn vote(&self) -> Option<(u64, u64, bool)> {
-        let vote = record::decode_vote(self.contents().meta.get(&Meta::Vote)?).ok()?;
+        let vote = record::decode_vote(self.0.lock().meta.get(&Meta::Vote)?).ok()?;
         Some((vote.leader_id.term, vote.leader_id.voted_for, vote.committed))
-    }
-
-    fn contents(&self) -> MutexGuard<'_, Contents> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -70,7 +68,7 @@ impl fmt::Debug for MemoryLog {
 
 impl Disk for MemoryLog {
     fn write(&self, changes: &[DiskChange<'_>]) -> Result<u64> {
-        let mut contents = self.contents();
+        let mut contents = self.0.lock();
         let (failing, mut bytes) = (contents.failing.take(), 0);
         for change in changes.iter().filter(|_| failing != Some(false)) {
             match change {
@@ -90,7 +88,7 @@ impl Disk for MemoryLog {
     }
 
     fn read(&self, from: u64, to: u64, take: &mut dyn FnMut(LogEntry) -> bool) -> Result<()> {
-        for (_, entry) in self.contents().entries.range(from..to) {
+        for (_, entry) in self.0.lock().entries.range(from..to) {
             if !take(entry.clone()) {
                 break;
             }
@@ -99,17 +97,17 @@ impl Disk for MemoryLog {
     }
 
     fn meta(&self, meta: Meta) -> Result<Option<Vec<u8>>> {
-        Ok(self.contents().meta.get(&meta).cloned())
+        Ok(self.0.lock().meta.get(&meta).cloned())
     }
 
     fn reclaim(&self, before: u64) -> Result<()> {
-        let mut contents = self.contents();
+        let mut contents = self.0.lock();
         contents.entries = contents.entries.split_off(&before);
         Ok(())
     }
 
     fn tables(&self) -> Result<Vec<(u64, usize)>> {
-        Ok(self.contents().entries.values().map(|entry| (entry.index, entry.size())).collect())
+        Ok(self.0.lock().entries.values().map(|entry| (entry.index, entry.size())).collect())
     }
 
     fn close(&self) {}

@@ -1,7 +1,6 @@
 //! The queue of the writer thread.
 
 use std::mem;
-use std::sync::PoisonError;
 
 use openraft::storage::IOFlushed;
 use tokio::sync::{Notify, oneshot};
@@ -9,7 +8,7 @@ use tokio::sync::{Notify, oneshot};
 use super::disk::Meta;
 use crate::application::LogId;
 use crate::error::Error;
-use crate::sync::{Mutex, MutexGuard};
+use crate::sync::Mutex;
 use crate::types::{LogEntry, TypeConfig};
 
 /// A change to the log. Changes are written in the order in which they were queued.
@@ -72,29 +71,29 @@ impl Queue {
 
     /// Adds a change without waking the writer. The next batch contains the change.
     pub(crate) fn push_for_later(&self, step: Step) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.bytes += step.bytes();
         state.drain.steps.push(step);
     }
 
     /// Changes the positions to add to the next batch.
     pub(crate) fn defer(&self, change: impl FnOnce(&mut DeferredPositions)) {
-        change(&mut self.lock().drain.deferred);
+        change(&mut self.state.lock().drain.deferred);
     }
 
     pub(crate) fn deferred(&self) -> DeferredPositions {
-        self.lock().drain.deferred
+        self.state.lock().drain.deferred
     }
 
     /// Lets the writer finish the queued work and end.
     pub(crate) fn close(&self) {
-        self.lock().drain.last = true;
+        self.state.lock().drain.last = true;
         self.filled.notify_one();
     }
 
     /// The approximate number of queued bytes.
     pub(crate) fn bytes(&self) -> usize {
-        self.lock().bytes
+        self.state.lock().bytes
     }
 
     /// Waits for changes and takes all of them.
@@ -108,17 +107,13 @@ impl Queue {
     }
 
     fn try_take(&self) -> Option<Drain> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let Drain { deferred, last, .. } = state.drain;
         if state.drain.steps.is_empty() && !last {
             return None;
         }
         state.bytes = 0;
         Some(mem::replace(&mut state.drain, Drain { steps: Vec::new(), deferred, last }))
-    }
-
-    fn lock(&self) -> MutexGuard<'_, QueuedSteps> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

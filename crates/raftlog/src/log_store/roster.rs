@@ -14,8 +14,8 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use parking_lot::Mutex;
 use prost::Message;
 use tokio::sync::oneshot;
 
@@ -69,10 +69,6 @@ impl Roster {
         Ok(Self { id, log, record: Mutex::new(record) })
     }
 
-    fn record(&self) -> MutexGuard<'_, RosterRecord> {
-        self.record.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn save(&self, record: &RosterRecord) {
         // A failed write stops the node.
         let (done, _) = oneshot::channel();
@@ -80,13 +76,13 @@ impl Roster {
     }
 
     pub(crate) fn logs(&self) -> LogNumbers {
-        self.record().logs.clone()
+        self.record.lock().logs.clone()
     }
 
     /// Adds the numbers that member `from` knows. Fails with the id of the caller or of this member, if the two know
     /// different logs for it.
     pub(crate) fn merge(&self, from: u64, mut heard: LogNumbers) -> Result<(), u64> {
-        let record = &mut *self.record();
+        let record = &mut *self.record.lock();
         let differs =
             |id: &u64| record.logs.get(id).zip(heard.get(id)).is_some_and(|(known, heard)| known != heard);
         if let Some(member) = [from, self.id].into_iter().find(differs) {
@@ -107,7 +103,7 @@ impl Roster {
 
     /// Takes note of a committed membership.
     pub(crate) fn follow(&self, position: LogId, members: Vec<u64>) {
-        let record = &mut *self.record();
+        let record = &mut *self.record.lock();
         if record.position.is_some_and(|known| known.index >= position.index) {
             return;
         }
@@ -120,7 +116,7 @@ impl Roster {
 
     /// Whether a member was removed, unless the membership at `known` is newer than the roster.
     pub(crate) fn is_removed(&self, member: u64, known: Option<LogId>) -> bool {
-        let record = self.record();
+        let record = self.record.lock();
         record.removed.contains(&member) && known <= record.position.map(LogIdRecord::into_log_id)
     }
 }

@@ -4,10 +4,9 @@
 //! This must end in time. So it does not rely on openraft's metrics, which lag, but ends in the calls with
 //! which openraft ends it: appending a membership and saving a vote. The metrics only start it.
 
-use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
 
-use crate::sync::{AtomicBool, Mutex, MutexGuard};
+use crate::sync::{AtomicBool, Mutex};
 use crate::types::{RaftMembership, Vote};
 
 #[derive(Debug)]
@@ -32,7 +31,7 @@ impl SoleVoter {
 
     /// Called before a membership is appended; it takes effect at once.
     pub(crate) fn membership_appended(&self, index: u64, membership: &RaftMembership) {
-        let mut newest = self.newest();
+        let mut newest = self.newest.lock();
         newest.membership = Some(index);
         if !self.is_alone(membership) {
             self.leads.store(false, Ordering::SeqCst);
@@ -41,7 +40,7 @@ impl SoleVoter {
 
     /// Called before a vote is saved.
     pub(crate) fn vote_changes(&self, vote: &Vote) {
-        let mut newest = self.newest();
+        let mut newest = self.newest.lock();
         newest.vote = Some(*vote);
         if vote.leader_id.voted_for != self.id {
             self.leads.store(false, Ordering::SeqCst);
@@ -51,7 +50,7 @@ impl SoleVoter {
     /// Called when openraft's metrics show that this member leads this term with this membership, and
     /// everything up to the first entry of the term and to that membership has been applied.
     pub(crate) fn begin(&self, term: u64, index: Option<u64>, membership: &RaftMembership) {
-        let newest = self.newest();
+        let newest = self.newest.lock();
         let vote_is_newest = newest
             .vote
             .is_some_and(|vote| vote.leader_id.term == term && vote.leader_id.voted_for == self.id);
@@ -67,10 +66,6 @@ impl SoleVoter {
 
     fn is_alone(&self, membership: &RaftMembership) -> bool {
         membership.nodes().all(|(&id, _)| id == self.id) && membership.voter_ids().eq([self.id])
-    }
-
-    fn newest(&self) -> MutexGuard<'_, Newest> {
-        self.newest.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -176,12 +176,12 @@ impl FaultyDisk {
     }
 
     fn set_fault(&self, fault: Option<Fault>) {
-        *self.fault.lock().unwrap() = fault;
+        *self.fault.lock() = fault;
     }
 
     fn step(&self) {
         if let Some(copies) = &self.copies {
-            let mut steps = self.steps.lock().unwrap();
+            let mut steps = self.steps.lock();
             copy(&self.dir, &copies.join(steps.to_string()));
             *steps += 1;
         }
@@ -192,7 +192,7 @@ impl Disk for FaultyDisk {
     fn write(&self, changes: &[DiskChange<'_>]) -> Result<u64> {
         let _gate = self.gate.blocking_lock();
         self.step();
-        let fault = *self.fault.lock().unwrap();
+        let fault = *self.fault.lock();
         let written = if fault == Some(Fault::Full) { Ok(0) } else { self.inner.write(changes) };
         self.step();
         let Some(fault) = fault else { return written };
@@ -209,7 +209,7 @@ impl Disk for FaultyDisk {
     }
 
     fn reclaim(&self, before: u64) -> Result<()> {
-        self.reclaimed.lock().unwrap().push(before);
+        self.reclaimed.lock().push(before);
         self.inner.reclaim(before)
     }
 
@@ -340,7 +340,7 @@ async fn a_leader_is_refused_exactly_if_its_log_cannot_contain_the_committed_ent
             let mut opened = open_on(Arc::new(MemoryLog::default()), CACHE).unwrap();
             opened.log.save_vote(&Vote::new(5, 1)).await.unwrap();
             opened.log.save_committed(Some(log_id(3, if is_in_state { 1 } else { 5 }))).await.unwrap();
-            opened.log.shared.log().flushed = is_in_state.then_some(LogId { term: 3, index: 5 });
+            opened.log.shared.log.lock().flushed = is_in_state.then_some(LogId { term: 3, index: 5 });
             let request = AppendEntriesRequest {
                 vote: Vote::new_committed(leader_term, 2),
                 prev_log_id: (!is_entry).then(|| log_id(term, index)),
@@ -371,7 +371,7 @@ async fn a_committed_entry_is_not_truncated() {
 async fn an_entry_is_not_purged_before_the_state_is_flushed() {
     let mut opened = open_on(Arc::new(MemoryLog::default()), CACHE).unwrap();
     opened.write(entries(1, 0..10)).await;
-    opened.log.shared.log().flushed = Some(LogId { term: 1, index: 5 });
+    opened.log.shared.log.lock().flushed = Some(LogId { term: 1, index: 5 });
     opened.log.purge(log_id(1, 5)).await.unwrap();
     opened.log.purge(log_id(1, 6)).await.unwrap();
 }
@@ -700,7 +700,7 @@ async fn a_process_killed_at_any_step_of_the_writer_keeps_acknowledged_entries()
     let (dir, copies) = (TempDir::new().unwrap(), TempDir::new().unwrap());
     let disk = FaultyDisk::new(dir.path(), Some(copies.path().to_owned()));
     let mut opened = open_on(Arc::clone(&disk) as Arc<dyn Disk>, CACHE).unwrap();
-    let steps = || *disk.steps.lock().unwrap();
+    let steps = || *disk.steps.lock();
     // The acknowledged log, by the number of steps that the writer had taken.
     let mut acknowledged = BTreeMap::from([(0, (Vec::new(), None))]);
     let mut expected: Vec<LogEntry> = Vec::new();
@@ -757,7 +757,7 @@ async fn space_is_freed_once_after_each_purge() {
         }
     }
     drop(opened);
-    assert_eq!(*disk.reclaimed.lock().unwrap(), [6, 9]);
+    assert_eq!(*disk.reclaimed.lock(), [6, 9]);
 }
 
 #[tokio::test]

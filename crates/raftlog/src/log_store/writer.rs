@@ -96,11 +96,11 @@ impl Writer {
     async fn write_batch(&mut self, steps: &[Step], deferred: DeferredPositions) -> Result<(), Error> {
         let changes = changes(steps, deferred, self.written);
         let watch = Stopwatch::start();
-        self.shared.pace().begin_write();
+        self.shared.pace.lock().begin_write();
         self.shared.host.sync().await;
         let written = self.shared.disk.write(&changes);
         self.shared.host.stall(Work::Processor).await;
-        self.shared.pace().end_write();
+        self.shared.pace.lock().end_write();
         let bytes = written?;
         self.shared.metrics.written(watch.elapsed(), bytes, changes.len());
         self.written = deferred;
@@ -174,7 +174,7 @@ impl Waiting {
                 let commands = self.appended.iter().take_while(|entry| entry.payload.membership.is_none());
                 self.appended.truncate(commands.count());
                 // Commit before applying, so that the applied position is never ahead of the commit position.
-                shared.log().commit(self.appended.last().map(LogEntry::position));
+                shared.log.lock().commit(self.appended.last().map(LogEntry::position));
                 shared.apply.push(self.appended.into_iter().map(Job::Early));
             }
         }

@@ -5,11 +5,12 @@
 //! times out. The next stream first asks how far the member's log goes.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::stream::BoxStream;
 use futures_util::{Stream, StreamExt, stream};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tonic::Status;
@@ -21,18 +22,14 @@ pub(crate) struct Unanswered {
 }
 
 impl Unanswered {
-    fn sent(&self) -> MutexGuard<'_, VecDeque<Instant>> {
-        self.sent.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Records that a request was sent.
     pub(crate) fn push(&self) {
-        self.sent().push_back(Instant::now());
+        self.sent.lock().push_back(Instant::now());
     }
 
     /// When the request was sent to which the next response belongs.
     pub(super) fn oldest(&self) -> Option<Instant> {
-        self.sent().front().copied()
+        self.sent.lock().front().copied()
     }
 
     /// Waits until the oldest request has timed out. On a slow link it has waited behind the earlier ones, so its time
@@ -69,7 +66,7 @@ pub(crate) fn in_time<T: Send + 'static>(
                 return Some((Err(Status::deadline_exceeded(late)), None));
             }
         };
-        unanswered.sent().pop_front();
+        unanswered.sent.lock().pop_front();
         Some((answer, Some((answers, unanswered, end))))
     });
     answers.boxed()

@@ -33,12 +33,13 @@
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use futures_util::FutureExt as _;
 use futures_util::future::{self, BoxFuture, Shared};
 use http::HeaderMap;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 use tonic::Status;
 
@@ -87,12 +88,8 @@ impl Callers {
         })
     }
 
-    fn processes(&self) -> MutexGuard<'_, Processes> {
-        self.processes.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn admitted(&self, member: u64) -> Option<u64> {
-        self.processes().admitted.get(&member).copied()
+        self.processes.lock().admitted.get(&member).copied()
     }
 
     fn tunnels(&self) -> &Tunnels {
@@ -115,7 +112,8 @@ impl Callers {
         self.held.note(from, greeting.applied);
         // A short fault needs no tunnels, and a leader that cannot be called hands over meanwhile.
         let silence = self
-            .processes()
+            .processes
+            .lock()
             .silent
             .get(&from)
             .and_then(|since| since.iter().flatten().map(Instant::elapsed).max());
@@ -144,7 +142,7 @@ impl Callers {
         self.links.connector.follow_tls(&known.urls, &reported.urls);
         let is_newer = reported.membership > known.membership || known.urls.is_empty();
         let newer = reported.urls.into_iter().filter(|url| is_newer && !known.urls.contains(url)).collect();
-        let was_replaced = self.processes().replaced.get(&from) == Some(&process);
+        let was_replaced = self.processes.lock().replaced.get(&from) == Some(&process);
         let greeting =
             greeting.filter(|greeting| self.skips_verification || (greeting.was_called && !was_replaced));
         // The question and the search may both wait for a timeout, so they run together.
@@ -178,7 +176,7 @@ impl Callers {
     /// one greeting at a time, so this one is newer than that entry.
     fn held_before_greeting(&self, Parties { from, process, .. }: Parties) -> u64 {
         let held = self.held.refresh(from);
-        let before = self.processes().greeted.insert(from, (process, held));
+        let before = self.processes.lock().greeted.insert(from, (process, held));
         before.filter(|(greeter, _)| *greeter == process).map_or(0, |(_, held)| held)
     }
 
@@ -194,7 +192,7 @@ impl Callers {
 
     /// Admits a caller that cannot be called, unless another process than `earlier` was admitted meanwhile.
     fn begin_tunnels(&self, parties: Parties, earlier: Option<u64>, reason: &str) -> bool {
-        let (Parties { from, process, .. }, mut processes) = (parties, self.processes());
+        let (Parties { from, process, .. }, mut processes) = (parties, self.processes.lock());
         if processes.admitted.get(&from).copied() != earlier {
             return false;
         }
@@ -216,7 +214,7 @@ impl Callers {
 
     /// Keeps the tunnel of a caller that is still admitted.
     pub(crate) fn offer(&self, parties: Parties, tunnel: Tunnel) {
-        let processes = self.processes();
+        let processes = self.processes.lock();
         if processes.admitted.get(&parties.from) == Some(&parties.process) {
             self.tunnels().offer(parties.from, tunnel);
         }
@@ -254,7 +252,7 @@ impl Callers {
         // The response may wait for a search. If that takes longer, the next ping gets its result.
         let response =
             tokio::time::timeout(5 * self.links.connector.timeout, ping).await.ok().and_then(Result::ok);
-        let mut processes = self.processes();
+        let mut processes = self.processes.lock();
         let since = &mut processes.silent.entry(member).or_default()[purpose as usize];
         *since = response.is_none().then_some(since.unwrap_or(begun));
         response
@@ -266,7 +264,7 @@ impl Callers {
 
     /// Starts to search a member at the `known` URLs and then at the `newer` ones, unless a search is in flight.
     fn search(self: &Arc<Self>, member: u64, known: Vec<String>, newer: Vec<String>) -> Search {
-        let mut processes = self.processes();
+        let mut processes = self.processes.lock();
         let vacant = match processes.searches.entry(member) {
             Entry::Occupied(search) => return search.get().clone(),
             Entry::Vacant(vacant) => vacant,
@@ -296,7 +294,7 @@ impl Callers {
     }
 
     fn finish(&self, member: u64, found: &Found) {
-        let mut processes = self.processes();
+        let mut processes = self.processes.lock();
         processes.searches.remove(&member);
         let Ok((process, _)) = found else { return };
         processes.silent.remove(&member);

@@ -9,12 +9,13 @@
 use std::future::poll_fn;
 use std::io::{self, IoSlice};
 use std::pin::{Pin, pin};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker, ready};
 
 use futures_util::StreamExt as _;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
+use parking_lot::{Mutex, MutexGuard};
 use serve::self_wakes::absorb;
 use tokio::io::{AsyncRead, AsyncWrite, BufWriter, ReadBuf};
 use tokio::sync::mpsc;
@@ -30,7 +31,7 @@ pub(super) struct SkippedFlushes {
 }
 
 fn lock(skipped: &Mutex<SkippedFlushes>) -> MutexGuard<'_, SkippedFlushes> {
-    skipped.lock().unwrap_or_else(PoisonError::into_inner)
+    skipped.lock()
 }
 
 /// The executor of one channel. Its task ends when the channel and all its futures have.

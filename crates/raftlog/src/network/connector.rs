@@ -9,11 +9,12 @@
 //! its heartbeats, and a dead one by its closed port.
 
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 use tonic::transport::{Channel, Endpoint, Uri};
 
@@ -50,17 +51,13 @@ struct Rotation {
 }
 
 impl Urls {
-    fn lock(&self) -> MutexGuard<'_, Rotation> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(super) fn set(&self, urls: &[String]) {
-        self.lock().urls = urls.to_vec();
+        self.0.lock().urls = urls.to_vec();
     }
 
     /// The URLs with their numbers, in the order of the next attempt.
     fn in_order(&self) -> Vec<(usize, String)> {
-        let rotation = self.lock();
+        let rotation = self.0.lock();
         let mut urls: Vec<_> = rotation.urls.iter().cloned().enumerate().collect();
         urls.rotate_left(rotation.next.checked_rem(rotation.urls.len()).unwrap_or_default());
         urls
@@ -69,7 +66,7 @@ impl Urls {
     /// Whether the channel must be replaced, because its calls name another host than that of its connection. A proxy
     /// may route calls by that name, and a channel cannot change it.
     pub(super) fn take_misnamed(&self) -> bool {
-        std::mem::take(&mut self.lock().is_misnamed)
+        std::mem::take(&mut self.0.lock().is_misnamed)
     }
 }
 
@@ -165,7 +162,7 @@ impl Connector {
         }
         match attempt(self.timeout, self.timeout, || async { Ok(self.tunnels.take(member).await) }).await {
             Ok(tunnel) => Ok(tunnel.map(|io| Box::new(io) as Box<dyn Io>)),
-            Err(reason) => Err(NoConnection { member, urls: urls.lock().urls.clone(), reason }),
+            Err(reason) => Err(NoConnection { member, urls: urls.0.lock().urls.clone(), reason }),
         }
     }
 
@@ -176,7 +173,7 @@ impl Connector {
         for (number, url) in urls.in_order() {
             match attempt(self.timeout, self.busy_timeout, || self.open(&url)).await {
                 Ok(io) => {
-                    let mut rotation = urls.lock();
+                    let mut rotation = urls.0.lock();
                     rotation.is_misnamed = origin(&url) != origin(named);
                     // The channel that replaces a misnamed one starts with the same URL.
                     rotation.next = number + usize::from(!rotation.is_misnamed);
@@ -261,7 +258,7 @@ mod tests {
     impl Dial for RecordingDial {
         fn dial(&self, _: String) -> future::BoxFuture<'static, io::Result<Box<dyn Io>>> {
             let (near, far) = tokio::io::duplex(1);
-            self.far_ends.lock().unwrap().push(far);
+            self.far_ends.lock().push(far);
             future::ok(Box::new(tokio::io::join(near, Writes(self.writes.clone()))) as Box<dyn Io>).boxed()
         }
     }

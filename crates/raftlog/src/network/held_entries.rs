@@ -5,9 +5,9 @@
 //! entries. A restart forgets both.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 
 use openraft::async_runtime::watch::WatchReceiver;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::headers::Greeting;
@@ -39,7 +39,7 @@ impl HeldEntries {
 
     /// Notes that a member has had the entries up to `index`, and returns the highest such index.
     pub(super) fn note(&self, member: u64, index: u64) -> u64 {
-        let mut indexes = self.indexes.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut indexes = self.indexes.lock();
         *indexes.entry(member).and_modify(|known| *known = index.max(*known)).or_insert(index)
     }
 

@@ -14,9 +14,9 @@
 //! The follower does not know the latency of the heartbeat, so the deadline is early by that time. This does
 //! no harm: the response has about the same latency, so it would arrive too late.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// This member's clock, and the last known time of the leader's clock. Times are in milliseconds; 0 means
@@ -52,12 +52,12 @@ impl LeaderClock {
     /// Records the time in a heartbeat from `leader`. It is 0 if the leader runs an older version.
     pub(crate) fn heard(&self, leader: u64, time: u64) {
         let heard = (time > 0).then(|| Heard { leader, time, at: Instant::now() });
-        *self.heard.lock().unwrap_or_else(PoisonError::into_inner) = heard;
+        *self.heard.lock() = heard;
     }
 
     /// The time after `duration` by the clock of `leader`; 0 if that clock is not known.
     pub(crate) fn after(&self, leader: u64, duration: Duration) -> u64 {
-        let heard = *self.heard.lock().unwrap_or_else(PoisonError::into_inner);
+        let heard = *self.heard.lock();
         let heard = heard.filter(|heard| heard.leader == leader);
         heard
             .map_or(0, |heard| heard.time.saturating_add(millis(heard.at.elapsed().saturating_add(duration))))

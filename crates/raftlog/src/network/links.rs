@@ -25,12 +25,13 @@ use std::fmt;
 use std::io;
 use std::iter;
 use std::pin::pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures_util::{FutureExt as _, StreamExt as _, stream};
 use http::uri::PathAndQuery;
+use parking_lot::Mutex;
 use prost::Message;
 use tokio::io::DuplexStream;
 use tokio::sync::watch;
@@ -233,18 +234,10 @@ impl Links {
         links
     }
 
-    fn known(&self) -> MutexGuard<'_, BTreeMap<u64, Known>> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn location(&self) -> MutexGuard<'_, Location> {
-        self.location.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Takes the URLs of all members from the membership at `position`, and forgets members that it does not list.
     pub(crate) fn learn(&self, position: Option<LogId>, members: &BTreeMap<u64, Member>) {
-        let mut known = self.known();
-        let mut contacts = self.contacts.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.known.lock();
+        let mut contacts = self.contacts.lock();
         if members.contains_key(&self.member) {
             contacts.clear();
         }
@@ -253,7 +246,7 @@ impl Links {
         for (id, member) in members.iter().chain(&*contacts) {
             known.entry(*id).or_default().learn(member);
         }
-        let mut location = self.location();
+        let mut location = self.location.lock();
         location.membership = position;
         if let Some(own) = members.get(&self.member) {
             // The initial members may have had other URLs long ago.
@@ -264,7 +257,7 @@ impl Links {
 
     /// Like [`learn`](Self::learn), for a single member if it is not known yet.
     pub(crate) fn introduce(&self, id: u64, member: &Member) {
-        self.known().entry(id).or_insert_with(|| {
+        self.known.lock().entry(id).or_insert_with(|| {
             let mut entry = Known::default();
             entry.learn(member);
             entry
@@ -273,7 +266,7 @@ impl Links {
 
     /// The ids of the other members.
     pub(crate) fn others(&self) -> Vec<u64> {
-        self.known().keys().copied().filter(|id| *id != self.member).collect()
+        self.known.lock().keys().copied().filter(|id| *id != self.member).collect()
     }
 
     pub(crate) fn urls_of(&self, member: u64) -> Vec<String> {
@@ -282,14 +275,14 @@ impl Links {
 
     /// Where the newest membership has a member. An unknown member has no URLs.
     pub(super) fn location_of(&self, member: u64) -> Location {
-        let known = self.known();
+        let known = self.known.lock();
         let urls = known.get(&member).map(|entry| entry.urls.clone()).unwrap_or_default();
-        Location { urls, membership: self.location().membership }
+        Location { urls, membership: self.location.lock().membership }
     }
 
     /// Ends the streams to a member, and makes the next calls open new connections.
     pub(super) fn disconnect(&self, member: u64) {
-        if let Some(entry) = self.known().get_mut(&member) {
+        if let Some(entry) = self.known.lock().get_mut(&member) {
             entry.channels.iter_mut().for_each(|channel| channel.channel = None);
             entry.known = watch::Sender::default();
         }
@@ -297,7 +290,7 @@ impl Links {
 
     /// The connection to a member. It may not be open yet.
     pub(crate) fn link(&self, to: u64, purpose: Purpose) -> Result<Link, Status> {
-        let mut known = self.known();
+        let mut known = self.known.lock();
         let entry = known.get_mut(&to).ok_or_else(|| unknown(to))?;
         let still_known = entry.known.subscribe();
         let PeerChannel { channel, urls, .. } = &mut entry.channels[purpose as usize];
@@ -325,7 +318,7 @@ impl Links {
     fn headers(&self, to: u64) -> MetadataMap {
         let mut headers =
             Parties { cluster: self.cluster, from: self.member, process: self.process, to }.headers();
-        self.location().write(&mut headers);
+        self.location.lock().write(&mut headers);
         MetadataMap::from_headers(headers)
     }
 
@@ -337,7 +330,7 @@ impl Links {
 
     /// Opens a [tunnel](super::tunnels) on a connection of its own. Returns it when the other member begins to use it.
     pub(crate) async fn offer_tunnel(&self, to: u64) -> Option<DuplexStream> {
-        let urls = self.known().get(&to)?.tunnel_urls.clone();
+        let urls = self.known.lock().get(&to)?.tunnel_urls.clone();
         // The calls in the tunnel count its bytes.
         let mut grpc = client(self.connector.channel(to, urls, Route::Direct, Arc::default()));
         grpc.ready().await.ok()?;
@@ -354,7 +347,7 @@ impl Links {
     pub(crate) async fn tunnels_and_port_closed(&self, member: u64, pause: Duration) {
         loop {
             tokio::time::sleep(pause).await;
-            let urls = self.known().get(&member).map(|entry| entry.tunnel_urls.clone());
+            let urls = self.known.lock().get(&member).map(|entry| entry.tunnel_urls.clone());
             let Some(urls) = urls.filter(|_| self.connector.tunnels.lack_spare(member)) else { continue };
             let channel = self.connector.channel(member, urls, Route::Direct, Arc::default());
             let pong = call::<_, PingMessage>(channel, wire::PING, self.request(member, PingMessage {}))
@@ -434,7 +427,7 @@ impl Links {
             }
         };
         let refusal = response.as_ref().err().map(Status::message).filter(|message| message.contains(COPY));
-        let was_copy = self.known().get_mut(&to).map(|entry| {
+        let was_copy = self.known.lock().get_mut(&to).map(|entry| {
             entry.greeted = response.is_ok().then(Instant::now);
             std::mem::replace(&mut entry.is_copy, refusal.is_some())
         });
@@ -451,7 +444,7 @@ impl Links {
 
     /// Whether a member responds to the greetings, which leave once per election timeout.
     pub(crate) fn reaches(&self, member: u64) -> bool {
-        let greeted = self.known().get(&member).and_then(|entry| entry.greeted);
+        let greeted = self.known.lock().get(&member).and_then(|entry| entry.greeted);
         member == self.member || greeted.is_some_and(|at| at.elapsed() < 3 * self.connector.timeout)
     }
 
@@ -486,7 +479,7 @@ impl Links {
         let is_active = failure.is_none_or(|status| {
             status.code() != Code::Unavailable && !is_mismatch(status) && !is_foreign(status)
         });
-        let mut known = self.known();
+        let mut known = self.known.lock();
         let Some(entry) = known.get_mut(&to) else { return };
         let was_active = entry.is_active.replace(is_active);
         entry.counts.failures += u64::from(!is_active);
@@ -535,7 +528,7 @@ impl Links {
 
     /// The metrics for each other member.
     pub(crate) fn metrics(&self) -> BTreeMap<u64, PeerMetrics> {
-        let known = self.known();
+        let known = self.known.lock();
         let others = known.iter().filter(|(id, _)| **id != self.member);
         let metrics =
             |id, entry: &Known| entry.metrics(self.snapshots_sent.get(id), self.snapshots_received.get(id));
@@ -544,14 +537,14 @@ impl Links {
 
     /// The byte counters of a member. Those of an unknown member are not kept.
     pub(crate) fn traffic(&self, member: u64) -> Arc<Traffic> {
-        self.known().get(&member).map(|entry| Arc::clone(&entry.traffic)).unwrap_or_default()
+        self.known.lock().get(&member).map(|entry| Arc::clone(&entry.traffic)).unwrap_or_default()
     }
 
     /// Handles an error response. If this member was removed from the cluster, it stops. If another member
     /// responded, the next call uses another URL.
     pub(crate) fn heard(&self, from: u64, purpose: Purpose, status: Status) -> Status {
         if is_mismatch(&status)
-            && let Some(entry) = self.known().get_mut(&from)
+            && let Some(entry) = self.known.lock().get_mut(&from)
         {
             entry.channels[purpose as usize].give_up(self.connector.timeout);
         }
@@ -611,7 +604,7 @@ mod tests {
 
     impl Dial for ClosingDialer {
         fn dial(&self, url: String) -> BoxFuture<'static, io::Result<Box<dyn Io>>> {
-            self.dialed.lock().unwrap().push(url);
+            self.dialed.lock().push(url);
             let (ours, theirs) = tokio::io::duplex(1);
             drop(theirs);
             future::ready(Ok(Box::new(ours) as Box<dyn Io>)).boxed()
@@ -636,14 +629,15 @@ mod tests {
             let pong = links.unary::<_, PingMessage>(2, Purpose::Control, wire::PING, PingMessage {}).await;
             pong.unwrap_err();
         }
-        assert_eq!(dial.dialed.lock().unwrap()[..3], ["a", "b", "a"]);
+        assert_eq!(dial.dialed.lock()[..3], ["a", "b", "a"]);
     }
 
     /// An address may belong to another member for a short time.
     #[tokio::test(start_paused = true)]
     async fn a_connection_to_another_member_is_closed_but_not_too_often() {
         let links = links(&Arc::default());
-        let is_connected = |purpose: Purpose| links.known()[&2].channels[purpose as usize].channel.is_some();
+        let is_connected =
+            |purpose: Purpose| links.known.lock()[&2].channels[purpose as usize].channel.is_some();
         let is_given_up = || {
             links.link(2, Purpose::Bulk).unwrap();
             let refusal = format!("member {MISMATCH}the call is for 2, this is 3");

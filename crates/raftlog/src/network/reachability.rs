@@ -3,9 +3,9 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// The report in a member's response to a heartbeat.
@@ -46,32 +46,25 @@ impl Reachability {
     }
 
     pub(crate) fn set_unreachable(&self, is_unreachable: bool) {
-        *self.unreachable.lock().unwrap_or_else(PoisonError::into_inner) = is_unreachable.then(Instant::now);
+        *self.unreachable.lock() = is_unreachable.then(Instant::now);
     }
 
     /// Whether this member was found unreachable within this time. It hears no successor, so it would stand again, and
     /// end each election that waits for a slow disk. Later it must stand, because the others may need it.
     pub(crate) fn abstains(&self, time: Duration) -> bool {
-        self.unreachable
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .is_some_and(|since| since.elapsed() < time)
+        self.unreachable.lock().is_some_and(|since| since.elapsed() < time)
     }
 
     pub(crate) fn told(&self, by: u64, report: Report) {
-        self.reports().insert(by, report);
+        self.reports.lock().insert(by, report);
     }
 
     /// Drops all reports. They are only valid for the term in which they were received.
     pub(crate) fn forget(&self) {
-        self.reports().clear();
+        self.reports.lock().clear();
     }
 
     pub(crate) fn report_of(&self, member: u64) -> Option<Report> {
-        self.reports().get(&member).copied()
-    }
-
-    fn reports(&self) -> MutexGuard<'_, BTreeMap<u64, Report>> {
-        self.reports.lock().unwrap_or_else(PoisonError::into_inner)
+        self.reports.lock().get(&member).copied()
     }
 }

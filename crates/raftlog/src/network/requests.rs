@@ -13,10 +13,11 @@
 //! ```
 
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
 use futures_util::{Stream, StreamExt};
+use parking_lot::{Mutex, MutexGuard};
 
 #[derive(Debug)]
 struct SharedInput<S> {
@@ -42,7 +43,7 @@ impl<S> Requests<S> {
 }
 
 fn lock<S>(shared: &Mutex<SharedInput<S>>) -> MutexGuard<'_, SharedInput<S>> {
-    shared.lock().unwrap_or_else(PoisonError::into_inner)
+    shared.lock()
 }
 
 impl<S: Stream + Unpin> Stream for Requests<S> {

@@ -5,8 +5,9 @@
 //! appends them. openraft then plans again with its whole log. To raft this is one lost message per election.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 /// The pause is this fraction of the time that the vote took.
 const PAUSE_PARTS: u32 = 50;
@@ -18,18 +19,14 @@ impl SlowVotes {
     /// Notes how long a voter took for its vote.
     pub(super) fn record(&self, voter: u64, took: Duration, heartbeat: Duration) {
         if took > heartbeat {
-            self.pauses().insert(voter, took / PAUSE_PARTS);
+            self.0.lock().insert(voter, took / PAUSE_PARTS);
         } else {
-            self.pauses().remove(&voter);
+            self.0.lock().remove(&voter);
         }
     }
 
     /// The pause after which the next stream to this member fails, if it does.
     pub(super) fn take_pause(&self, member: u64) -> Option<Duration> {
-        self.pauses().remove(&member)
-    }
-
-    fn pauses(&self) -> MutexGuard<'_, BTreeMap<u64, Duration>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().remove(&member)
     }
 }

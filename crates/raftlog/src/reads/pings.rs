@@ -8,8 +8,10 @@
 //! This holds however late messages arrive and however long a process pauses.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 use crate::network::confirmations::{Confirmations, Message};
 use crate::network::links::{Links, Purpose};
@@ -37,7 +39,7 @@ impl Pings {
 
     /// Asks a member to confirm the leader with `vote`: now, or after the ping that is in flight.
     pub(crate) fn send(self: &Arc<Self>, member: u64, vote: Vote) {
-        if self.in_flight().insert(member, Some(vote)).is_none() {
+        if self.in_flight.lock().insert(member, Some(vote)).is_none() {
             let pings = Arc::clone(self);
             tokio::spawn(async move {
                 while let Some(vote) = pings.next(member) {
@@ -47,12 +49,8 @@ impl Pings {
         }
     }
 
-    fn in_flight(&self) -> MutexGuard<'_, BTreeMap<u64, Option<Vote>>> {
-        self.in_flight.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn next(&self, member: u64) -> Option<Vote> {
-        let mut in_flight = self.in_flight();
+        let mut in_flight = self.in_flight.lock();
         let vote = in_flight.remove(&member)??;
         in_flight.insert(member, None);
         Some(vote)

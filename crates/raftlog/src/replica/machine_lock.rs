@@ -9,9 +9,10 @@
     reason = "the simulator runs no replica, and the writer is a real thread"
 )]
 
-use std::sync::{Mutex, MutexGuard, PoisonError, mpsc};
+use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use tokio::sync::{Notify, RwLock, RwLockReadGuard};
 
 /// Within these limits, the writer pauses for as long as a reader has waited. So the pause doubles each time that a reader
@@ -42,10 +43,6 @@ impl<T> MachineLock<T> {
         Self { value: RwLock::new(value), released: Notify::new(), waiting: Mutex::default() }
     }
 
-    fn waiting(&self) -> MutexGuard<'_, Option<WaitingReaders>> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(super) async fn read<R>(&self, read: impl FnOnce(&T) -> R) -> R {
         // A loop of reads must not starve the other tasks of its runtime.
         tokio::task::coop::consume_budget().await;
@@ -62,7 +59,7 @@ impl<T> MachineLock<T> {
 
     fn join(&self, called: Instant) -> mpsc::Sender<()> {
         let new = || WaitingReaders { channel: mpsc::channel(), first_call: called, woken: Instant::now() };
-        let mut waiting = self.waiting();
+        let mut waiting = self.waiting.lock();
         let readers = waiting.get_or_insert_with(new);
         readers.first_call = readers.first_call.min(called);
         readers.channel.0.clone()
@@ -73,7 +70,7 @@ impl<T> MachineLock<T> {
     }
 
     pub(super) fn write<R>(&self, write: impl FnOnce(&mut T) -> R) -> R {
-        let waiting = self.waiting().take();
+        let waiting = self.waiting.lock().take();
         if let Some(WaitingReaders { channel: (own, readers), first_call, woken }) = waiting {
             drop(own);
             let pause = (woken - first_call).clamp(PAUSE_MIN, PAUSE_MAX);
@@ -87,7 +84,7 @@ impl<T> MachineLock<T> {
 
 impl<T> Drop for WakeOnDrop<'_, T> {
     fn drop(&mut self) {
-        if let Some(readers) = &mut *self.0.waiting() {
+        if let Some(readers) = &mut *self.0.waiting.lock() {
             readers.woken = Instant::now();
         }
         self.0.released.notify_waiters();

@@ -1,9 +1,10 @@
 //! Passes the result of a command from the apply thread to its caller.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use host::Host;
+use parking_lot::Mutex;
 
 use super::replica_entry::CommandTag;
 
@@ -26,12 +27,8 @@ impl<T> Outputs<T> {
         Arc::new(Self(Mutex::new(AwaitedOutputs { next_tag, places: BTreeMap::new() })))
     }
 
-    fn lock(&self) -> MutexGuard<'_, AwaitedOutputs<T>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(super) fn register(self: &Arc<Self>) -> Ticket<T> {
-        let mut awaited = self.lock();
+        let mut awaited = self.0.lock();
         let tag = awaited.next_tag.to_be_bytes();
         awaited.next_tag += 1;
         awaited.places.insert(tag, None);
@@ -39,7 +36,7 @@ impl<T> Outputs<T> {
     }
 
     pub(super) fn deliver(&self, tag: &CommandTag, output: T) {
-        if let Some(place) = self.lock().places.get_mut(tag) {
+        if let Some(place) = self.0.lock().places.get_mut(tag) {
             *place = Some(output);
         }
     }
@@ -47,12 +44,12 @@ impl<T> Outputs<T> {
 
 impl<T> Ticket<T> {
     pub(super) fn output(self) -> Option<T> {
-        self.outputs.lock().places.get_mut(&self.tag)?.take()
+        self.outputs.0.lock().places.get_mut(&self.tag)?.take()
     }
 }
 
 impl<T> Drop for Ticket<T> {
     fn drop(&mut self) {
-        self.outputs.lock().places.remove(&self.tag);
+        self.outputs.0.lock().places.remove(&self.tag);
     }
 }

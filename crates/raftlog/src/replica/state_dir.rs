@@ -7,9 +7,9 @@ use std::fs::{self, File, Permissions, TryLockError};
 use std::io::{self, Write};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use durable::{DirectoryLock, PartialFile};
+use parking_lot::Mutex;
 
 use super::machine_writer::fill;
 use crate::application::Applied;
@@ -57,17 +57,13 @@ impl StateDir {
         path.canonicalize().is_ok_and(|path| self.path().canonicalize().is_ok_and(|own| own == path))
     }
 
-    fn position(&self) -> MutexGuard<'_, Applied> {
-        self.saved.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(super) fn saved(&self) -> Applied {
-        self.position().clone()
+        self.saved.lock().clone()
     }
 
     /// Records the position of the loaded file, and deletes the remains of interrupted writes, which may fill the disk.
     pub(super) fn loaded(&self, applied: Applied) {
-        *self.position() = applied;
+        *self.saved.lock() = applied;
         for name in [SAVING, INSTALLING] {
             fs::remove_file(self.dir.join(name)).ok();
         }
@@ -75,7 +71,7 @@ impl StateDir {
 
     /// Replaces the file. `write` returns the position of what it has written.
     pub(super) fn save(&self, write: impl FnOnce(&mut dyn Write) -> io::Result<Applied>) -> io::Result<()> {
-        let lock = self.lock.lock().unwrap_or_else(PoisonError::into_inner);
+        let lock = self.lock.lock();
         lock.as_ref().ok_or_else(|| io::Error::other("the member has stopped"))?;
         let file = PartialFile::create(&self.dir.join(SAVING))?;
         let applied = fill(&file, write)?;
@@ -100,7 +96,7 @@ impl StateDir {
 
     /// Returns the old file, so that it is freed after the mutex is released.
     fn replace(&self, complete: &Path, applied: &Applied) -> io::Result<Option<File>> {
-        let mut saved = self.position();
+        let mut saved = self.saved.lock();
         // A snapshot may have been installed during a save.
         if applied.last <= saved.last {
             return Ok(None);
@@ -114,14 +110,14 @@ impl StateDir {
 
     /// Puts the file into `dir`, and returns its position.
     pub(super) fn link_into(&self, dir: &Path) -> io::Result<Applied> {
-        let (saved, link) = (self.position(), dir.join(NAME));
+        let (saved, link) = (self.saved.lock(), dir.join(NAME));
         fs::hard_link(self.path(), &link).or_else(|_| fs::copy(self.path(), &link).map(drop))?;
         Ok(saved.clone())
     }
 
     /// Waits for a save in flight, and unlocks the directory.
     pub(super) fn close(&self) {
-        self.lock.lock().unwrap_or_else(PoisonError::into_inner).take();
+        self.lock.lock().take();
     }
 }
 

@@ -5,8 +5,9 @@
 //! finds room without waiting.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -108,17 +109,13 @@ impl Pool {
 
     /// Changes the capacity. Permits keep their amounts.
     pub(super) fn resize(&self, capacity: usize) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.capacity = capacity.max(1);
         state.grant();
     }
 
     pub(super) fn capacity(&self) -> usize {
-        self.state().capacity
-    }
-
-    fn state(&self) -> MutexGuard<'_, PoolState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().capacity
     }
 
     /// Waits for the turn of the connection, and takes `amount` or the whole pool, whichever is less.
@@ -127,7 +124,7 @@ impl Pool {
         let amount = amount.min(capacity);
         let (granted, grant) = oneshot::channel();
         let place = {
-            let mut state = self.state();
+            let mut state = self.state.lock();
             let place = state.waiting.push(connection, amount, PoolWaiter { granted, since: Instant::now() });
             state.grant();
             place
@@ -140,14 +137,14 @@ impl Pool {
 
     /// Takes `amount` at once, even if less is free.
     pub(super) fn overdraw(&self, connection: ConnectionId, amount: usize) -> PoolPermit {
-        self.state().add(connection, amount);
+        self.state.lock().add(connection, amount);
         PoolPermit { pool: self.clone(), connection, amount, capacity: self.capacity(), place: None }
     }
 
     /// Adds `more` for a request that already has `own`, if that needs no wait. The caller must
     /// [release](Self::release) it. The alternative is a refusal, so any connection may grow while an eighth stays free.
     pub(super) fn try_grow(&self, connection: ConnectionId, own: usize, more: usize) -> bool {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         // The only request of a connection may grow as if it took everything at once.
         let held = Some(state.held(connection)).filter(|held| *held > own).unwrap_or(0);
         let is_allowed = state.allows(held, more) || state.allows(0, more + state.capacity / 8);
@@ -158,30 +155,30 @@ impl Pool {
     }
 
     pub(super) fn release(&self, connection: ConnectionId, amount: usize) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.subtract(connection, amount);
         state.grant();
     }
 
     /// The amount that all connections hold.
     pub(super) fn used(&self) -> usize {
-        self.state().used
+        self.state.lock().used
     }
 
     pub(super) fn held(&self, connection: ConnectionId) -> usize {
-        self.state().held(connection)
+        self.state.lock().held(connection)
     }
 
     /// Whether a connection waits that holds nothing.
     pub(super) fn keeps_out_a_connection(&self) -> bool {
-        let state = self.state();
+        let state = self.state.lock();
         state.waiting.heads().any(|(place, ..)| state.held(place.connection) == 0)
     }
 
     /// Since when requests wait that a permit of this connection delays. Other connections that hold something do
     /// not count, since they get their turn when they release that.
     pub(crate) fn delayed_since(&self, connection: ConnectionId) -> Option<Instant> {
-        let state = self.state();
+        let state = self.state.lock();
         state.held.get(&connection)?;
         let is_delayed = |waiting: ConnectionId| waiting == connection || state.held(waiting) == 0;
         let delayed = state.waiting.heads().filter(|(place, ..)| is_delayed(place.connection));
@@ -211,7 +208,7 @@ impl PoolPermit {
 
 impl Drop for PoolPermit {
     fn drop(&mut self) {
-        let mut state = self.pool.state();
+        let mut state = self.pool.state.lock();
         if self.place.and_then(|place| state.waiting.cancel(place)).is_none() {
             state.subtract(self.connection, self.amount);
         }
@@ -297,7 +294,7 @@ mod tests {
                 let granted = asked.iter_mut().position(is_granted);
                 drop(asked.swap_remove(granted.expect("the pool is not stuck")));
             }
-            let state = pool.state();
+            let state = pool.state.lock();
             assert!(state.used == 0 && state.held.is_empty() && state.waiting.is_empty());
         }
     }

@@ -4,7 +4,6 @@
 //! responses are aborted that are read with less than 1 MiB per second. That wait may have begun before the response
 //! did, so several slow clients in a row do not add up their times.
 
-use std::sync::PoisonError;
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -70,7 +69,7 @@ impl<'a> ReadPace<'a> {
         if now - self.read >= PAUSE_MAX {
             return true;
         }
-        let mut last_cut = self.admission.last_cut.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last_cut = self.admission.last_cut.lock();
         let is_due = last_cut.is_none_or(|last| now - last >= CUT_INTERVAL);
         if is_due {
             *last_cut = Some(now);

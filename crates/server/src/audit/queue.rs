@@ -1,8 +1,7 @@
 //! The lines that wait for the writer. A full queue keeps a gap in the place of what it drops.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
 use mvcc::BulkDelete;
+use parking_lot::Mutex;
 use state::Cause;
 use tokio::sync::Notify;
 
@@ -92,13 +91,9 @@ impl AuditQueue {
         Self { state: Mutex::default(), bytes_max, filled: Notify::new(), lost: Default::default() }
     }
 
-    fn state(&self) -> MutexGuard<'_, QueueState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Minor records may fill only half of the queue, so a flood of them costs no change its line.
     pub(super) fn push(&self, content: Content, extent: Extent, is_minor: bool) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let is_full = state.bytes >= self.bytes_max >> u8::from(is_minor);
         let (bytes, content) = match &content {
             Content::Gap(_) => (0, content),
@@ -127,12 +122,12 @@ impl AuditQueue {
 
     /// Returns all items, and whether they are the last ones.
     pub(super) fn take(&self) -> (Vec<QueueItem>, bool) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         (std::mem::take(&mut state.items), state.is_closed)
     }
 
     pub(super) fn release(&self, bytes: usize) {
-        self.state().bytes -= bytes;
+        self.state.lock().bytes -= bytes;
     }
 
     pub(super) fn count(&self, loss: Loss, extent: Extent) {
@@ -141,7 +136,7 @@ impl AuditQueue {
     }
 
     pub(super) fn close(&self) {
-        self.state().is_closed = true;
+        self.state.lock().is_closed = true;
         self.filled.notify_one();
     }
 }

@@ -104,7 +104,7 @@ impl AuditWriter {
     }
 
     fn write_counts(&mut self) {
-        let counts = self.state.repeats().take();
+        let counts = self.state.repeats.lock().take();
         for folded in counts {
             let (record, mut line) = (folded.record(), Vec::new());
             record.write(&self.state.member, &mut line);

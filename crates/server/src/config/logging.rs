@@ -15,9 +15,10 @@ mod queue;
 
 use std::collections::HashMap;
 use std::fmt::{self, Write as _};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use tracing::callsite::Identifier;
 use tracing::field::{Field, Visit};
 use tracing::{Event, Level, Subscriber};
@@ -129,7 +130,7 @@ impl LogLines {
     /// Counts a line from this place in the code, and returns whether to write it.
     fn is_written(&self, place: Identifier) -> bool {
         let now = Instant::now();
-        let mut counts = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut counts = self.counts.lock();
         counts.entry(place).or_insert(Count { since: now, lines: 0 }).next(now)
     }
 }

@@ -44,7 +44,7 @@ const CHECKS: [Check; CHECKS_LEN] = [
 pub(super) fn outcomes(
     checked: &CheckResults,
 ) -> impl Iterator<Item = (&'static str, &'static str, Outcomes)> {
-    let outcomes = *checked.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+    let outcomes = *checked.lock();
     CHECKS.iter().zip(outcomes).map(|(check, outcomes)| (check.probe, check.name, outcomes))
 }
 
@@ -122,7 +122,7 @@ pub(super) async fn serve(server: &Arc<GrpcServer>, path: &str, query: &str) -> 
 }
 
 fn count(checked: &CheckResults, at: usize, is_well: bool) {
-    let mut checked = checked.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+    let mut checked = checked.lock();
     let outcomes = &mut checked[at];
     outcomes.was_well = Some(is_well);
     if is_well {

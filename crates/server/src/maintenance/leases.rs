@@ -9,7 +9,7 @@
 //! and starts the TTL of each lease again.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use api::LeaseId;
@@ -19,6 +19,7 @@ use api::etcdserverpb::{
 };
 use api::internal::LeaseExpire;
 use api::status::{self, Status};
+use parking_lot::Mutex;
 use raftlog::{Leadership, Node};
 use state::Command;
 use state::standby::Phase;
@@ -63,7 +64,7 @@ impl LeaseExpirer {
     /// Updates the lessor after a change of leadership. Returns the term if this member is the primary
     /// lessor.
     fn step(&self) -> Option<u64> {
-        let mut leader_term = self.leader_term.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut leader_term = self.leader_term.lock();
         // Read under the lock, so that the last step uses the newest leadership.
         let leadership = *self.node.leadership().borrow();
         leader_term.step(&self.member, leadership, self.member.lease_clock.now())

@@ -6,11 +6,12 @@
 
 use std::collections::VecDeque;
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use mvcc::RangeOptions;
+use parking_lot::Mutex;
 
 use crate::clock::Clock;
 
@@ -105,7 +106,7 @@ impl AccessSampler {
             return;
         }
         let operation = operation();
-        let mut recent = self.recent.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut recent = self.recent.lock();
         let now = self.clock.now();
         self.expire(&mut recent, now);
         let times = f64::from(self.halvings.load(Ordering::Relaxed)).exp2();
@@ -143,7 +144,7 @@ impl AccessSampler {
     /// The last operations, and the time in which they happened.
     pub(crate) fn recent(&self) -> (Vec<Operation>, Duration) {
         let now = self.clock.now();
-        let mut recent = self.recent.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut recent = self.recent.lock();
         self.expire(&mut recent, now);
         let operations = recent.kept.iter().map(|(.., operation)| operation.clone()).collect();
         (operations, now.clamp(Duration::from_secs(1), WINDOW))

@@ -5,9 +5,9 @@
 //! histogram once.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use raftlog::{Durations, Histogram};
 use state::{RequestCounts, RequestKind};
 
@@ -18,13 +18,9 @@ use crate::counter::FROM_100_US;
 pub(crate) struct ApplyTimes(Mutex<BTreeMap<RequestKind, Durations>>);
 
 impl ApplyTimes {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<RequestKind, Durations>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Adds the requests of a batch that took this long.
     pub(crate) fn add(&self, requests: &RequestCounts, took: Duration) {
-        let mut times = self.lock();
+        let mut times = self.0.lock();
         for (kind, count) in requests.iter() {
             times.entry(kind).or_insert_with(|| Durations::new(&FROM_100_US)).add_many(took, count);
         }
@@ -32,7 +28,7 @@ impl ApplyTimes {
 
     /// The histogram of each kind.
     pub(crate) fn get(&self) -> Vec<(RequestKind, Histogram)> {
-        self.lock().iter().map(|(kind, times)| (*kind, times.get())).collect()
+        self.0.lock().iter().map(|(kind, times)| (*kind, times.get())).collect()
     }
 }
 

@@ -3,8 +3,8 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use raftlog::{Durations, Histogram};
 
 use crate::counter::{Counter, FROM_1_MS, FROM_1_S, FROM_10_MS, FROM_100_MS};
@@ -106,13 +106,13 @@ pub(crate) struct Promotions {
 
 impl Promotions {
     pub(crate) fn failed(&self, failure: &Failure) {
-        let mut failures = self.failures.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut failures = self.failures.lock();
         *failures.entry(failure.text.clone()).or_default() += 1;
     }
 
     /// The number of failures by error message.
     pub(crate) fn failures(&self) -> BTreeMap<Cow<'static, str>, u64> {
-        self.failures.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.failures.lock().clone()
     }
 }
 

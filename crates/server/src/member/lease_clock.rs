@@ -10,8 +10,9 @@
 //! **Progress.** The ticks wait for neither the disk nor the network. All time in which they are on schedule counts, and
 //! the clock advances between any two pauses.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 use crate::clock::{Clock, round_up};
 
@@ -40,12 +41,8 @@ impl LeaseClock {
         Self { clock, last: Mutex::default() }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Reading> {
-        self.last.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(crate) fn now(&self) -> Duration {
-        let mut last = self.lock();
+        let mut last = self.last.lock();
         // Under the lock, so that the readings are in order.
         let real = self.clock.now();
         if real + GRACE >= last.counts_until {
@@ -58,13 +55,13 @@ impl LeaseClock {
 
     /// Waits until the clock must be read again. A member that does not lead has no need to.
     pub(crate) async fn tick(&self) {
-        let due = self.lock().counts_until.saturating_sub(GRACE);
+        let due = self.last.lock().counts_until.saturating_sub(GRACE);
         tokio::time::sleep_until(self.clock.instant(due)).await;
     }
 
     /// When the member's [`Clock`] reaches this time of leases, if no pause intervenes.
     pub(crate) fn real_time(&self, time: Duration) -> Duration {
-        time.saturating_add(self.lock().paused)
+        time.saturating_add(self.last.lock().paused)
     }
 }
 

@@ -4,8 +4,9 @@
 //! alarm: updates need no memory, and one small member must not stop the others. Applying never depends on any of this.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 use super::MemberState;
 use crate::config::memory_budget::{Division, MemoryBudget};
@@ -44,12 +45,8 @@ impl Memory {
         Self { is_full: false.into(), last: last.into() }
     }
 
-    fn lock(&self) -> MutexGuard<'_, MemoryCheck> {
-        self.last.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(crate) fn last(&self) -> MemoryCheck {
-        *self.lock()
+        *self.last.lock()
     }
 
     /// Why the member takes no new keys, if it does not.
@@ -100,7 +97,7 @@ impl MemoryCheck {
 
 impl MemberState {
     pub(crate) fn set_memory_budget(&self, budget: MemoryBudget) {
-        self.memory.lock().budget = budget;
+        self.memory.last.lock().budget = budget;
         self.divide_memory(true);
         self.memory.last().log();
     }
@@ -108,7 +105,7 @@ impl MemberState {
     /// Divides the memory again if the keys have changed much, or if the keyspace `is_new`.
     pub(crate) fn divide_memory(&self, is_new: bool) {
         // Two threads call this, and the later result must have the later keys.
-        let mut last = self.memory.lock();
+        let mut last = self.memory.last.lock();
         let (leases, attached) = self.lessor.memory_bytes();
         let index = usize::try_from(self.reader.index_bytes()).expect("the index is in memory");
         let keys = index + leases + attached + index.min(attached.saturating_mul(LEAF_PER_LEASED_KEY));

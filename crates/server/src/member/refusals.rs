@@ -3,9 +3,9 @@
 //! A client can cause any number of them, so each kind has a limited number of log lines. The next line tells how
 //! many were left out.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use state::{OverQuota, Resource};
 
 use super::access_sampler::ClientName;
@@ -55,7 +55,7 @@ impl RefusalKind {
     /// Counts a refusal. If it is to be logged, returns how many before it were not.
     fn add(&self, now: Duration) -> Option<u64> {
         self.count.add(1);
-        let mut window = self.window.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut window = self.window.lock();
         if now >= window.end {
             (window.end, window.lines) = (now + WINDOW, 0);
         }

@@ -15,7 +15,7 @@ const EXPIRE_INTERVAL: Duration = Duration::from_millis(500);
 
 impl Proposals {
     pub(super) fn failed(self: &Arc<Self>, first_id: u64, end_id: u64, error: &ProposeError) {
-        let mut waiting = self.waiting();
+        let mut waiting = self.waiting.lock();
         if matches!(error, ProposeError::Stopped) {
             // The log accepts nothing more. Proposing the queued batches would fail again, recursively for
             // each batch.
@@ -35,7 +35,7 @@ impl Proposals {
         began: Duration,
     ) {
         let mut senders = Vec::with_capacity(responses.len());
-        let mut waiting = self.waiting();
+        let mut waiting = self.waiting.lock();
         for (id, answer) in responses {
             if let Some(waiter) = waiting.waiters.take(id) {
                 if let Some(traced) = &waiter.traced {
@@ -59,7 +59,7 @@ impl Proposals {
     /// Handles the installation of a snapshot. It may contain entries of this member, which are then never
     /// applied here. So requests in flight get an error that tells that they may have been committed.
     pub(crate) fn installed(self: &Arc<Self>) {
-        let mut waiting = self.waiting();
+        let mut waiting = self.waiting.lock();
         let (first_id, end_id) = (waiting.waiters.base, waiting.sent_id);
         self.failures.add(waiting.waiters.fail(first_id, end_id, status::TIMEOUT_DUE_TO_LEADER_FAIL));
         // Entries not contained in the snapshot are still applied later, but then no longer counted.
@@ -72,7 +72,7 @@ impl Proposals {
     pub(crate) async fn expire(self: Arc<Self>) {
         loop {
             // A request that arrives later has the whole timeout before it.
-            let is_idle = self.waiting().is_idle();
+            let is_idle = self.waiting.lock().is_idle();
             self.clock.tick(if is_idle { SLOW_TICK.min(self.timeout) } else { EXPIRE_INTERVAL }).await;
             self.expire_at(self.clock.now());
         }
@@ -80,7 +80,7 @@ impl Proposals {
 
     pub(super) fn expire_at(&self, now: Duration) {
         let has_leader = self.has_leader();
-        let mut waiting = self.waiting();
+        let mut waiting = self.waiting.lock();
         let (expired, led_id) = (waiting.expire(now), waiting.led_id);
         drop(waiting);
         self.failures.add(expired.len() as u64);

@@ -103,7 +103,7 @@ fn racing_requests_are_proposed_once_and_get_their_own_response() {
         numbers.sort_by_key(|number| number / REQUESTS);
         assert_eq!(numbers, expected);
         assert!(entries.is_empty());
-        assert_eq!(proposals.waiting().in_flight, 0);
+        assert_eq!(proposals.waiting.lock().in_flight, 0);
     });
 }
 

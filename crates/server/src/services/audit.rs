@@ -2,7 +2,7 @@
 
 use std::cell::RefCell;
 use std::fmt::{Display, Write as _};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use api::Method;
 use api::etcdserverpb::compare::CompareTarget;
@@ -16,6 +16,7 @@ use api::internal::Author;
 use api::status::{self, Code};
 use bytes::{Bytes, BytesMut};
 use http::request::Parts;
+use parking_lot::Mutex;
 use prost::Message as _;
 use state::{Command, OpOutput, TxnOutput};
 
@@ -44,7 +45,7 @@ pub(crate) struct V2Login {
 
 impl V2Login {
     pub(super) fn set_user(&self, name: &str) {
-        *self.user.lock().unwrap_or_else(PoisonError::into_inner) = name.to_owned().into();
+        *self.user.lock() = name.to_owned().into();
     }
 }
 
@@ -87,7 +88,7 @@ fn author(log: &AuditLog, caller: &Caller) -> Author {
         Some(Via::WebSocket) => b"websocket",
         Some(Via::Console) => b"console",
         Some(Via::V2(login)) => {
-            author.user = Some(login.user.lock().unwrap_or_else(PoisonError::into_inner).clone());
+            author.user = Some(login.user.lock().clone());
             certificate = &login.certificate;
             b"v2"
         }

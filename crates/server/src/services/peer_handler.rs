@@ -1,6 +1,6 @@
 //! Handles requests from other members: membership changes, lease renewals, hashes and status.
 
-use std::sync::{Arc, OnceLock, PoisonError, RwLock, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 
 use api::internal::peer_request::Request;
 use api::internal::peer_response::Response;
@@ -8,6 +8,7 @@ use api::internal::{LeasesKeptAlive, MemberStatus, PeerRequest, PeerResponse};
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
+use parking_lot::RwLock;
 use prost::Message as _;
 use state::{FEATURES, MemberRole};
 
@@ -54,18 +55,18 @@ impl PeerHandler {
 
     /// Begins to handle requests.
     pub(crate) fn connect(&self, membership: Arc<Membership>) {
-        if let Some(source) = &mut *self.source.write().unwrap_or_else(PoisonError::into_inner) {
+        if let Some(source) = &mut *self.source.write() {
             source.membership = Some(membership);
         }
     }
 
     /// Stops handling requests, and releases the state.
     pub(crate) fn stop(&self) {
-        self.source.write().unwrap_or_else(PoisonError::into_inner).take();
+        self.source.write().take();
     }
 
     fn source(&self) -> Option<HandlerSource> {
-        self.source.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.source.read().clone()
     }
 }
 
@@ -99,7 +100,7 @@ impl raftlog::RequestHandler for PeerHandler {
     }
 
     fn is_removed(&self, id: u64) -> bool {
-        let source = self.source.read().unwrap_or_else(PoisonError::into_inner);
+        let source = self.source.read();
         // A member that joins replays old removals. Its leader may have returned since, with --force-new-cluster.
         source.as_ref().is_some_and(|HandlerSource { member, .. }| {
             member.members.is_removed(id) && *member.signals.role().borrow() != MemberRole::Unknown

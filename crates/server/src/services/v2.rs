@@ -7,7 +7,7 @@
 //! nothing while it has that share, and their responses are copied. So no request waits for memory while it holds
 //! any.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -24,6 +24,7 @@ use http::header::AUTHORIZATION;
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Request};
 use mvcc::ChangeKind;
+use parking_lot::Mutex;
 use prost::Message;
 use v2::{Activity, Keyspace, Member, Peer, Position, Refusal};
 
@@ -123,13 +124,9 @@ impl V2Client {
         Origin::of(&self.head.extensions)
     }
 
-    fn share(&self) -> MutexGuard<'_, Share> {
-        self.share.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Counts a response until it is dropped, with the share of the request if that suffices.
     pub(crate) fn hold(&self, response: Bytes) -> Bytes {
-        let share = std::mem::take(&mut *self.share());
+        let share = std::mem::take(&mut *self.share.lock());
         if response.len() < SMALL_BYTES {
             response
         } else if share.allows(response.len()) {
@@ -271,13 +268,13 @@ impl Keyspace for V2Client {
     }
 
     fn has_memory(&self, bytes: usize) -> bool {
-        self.share().allows(bytes)
+        self.share.lock().allows(bytes)
     }
 
     async fn reserve_memory(&self, bytes: usize) {
-        *self.share() = Share::default();
+        *self.share.lock() = Share::default();
         let share = self.server.admission.reserve(self.origin().connection, bytes).await;
-        *self.share() = share;
+        *self.share.lock() = share;
     }
 }
 

@@ -3,8 +3,8 @@
 //! One task owns the connection, so no client can hold it up. The task moves to the next URL when a round fails. As with
 //! the read index, one round serves all reads that began before it.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use api::Method;
@@ -12,6 +12,7 @@ use api::etcdserverpb::{AlarmMember, RangeRequest, RangeResponse};
 use api::internal::StandbyRecord;
 use api::status;
 use changes::Source;
+use parking_lot::Mutex;
 use prost::Message as _;
 use tokio::sync::{Notify, watch};
 
@@ -90,10 +91,6 @@ impl Link {
         }
     }
 
-    fn health(&self) -> MutexGuard<'_, LinkHealth> {
-        self.health.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Forgets the source of a generation that has ended.
     pub(super) fn reset(&self) {
         self.member.send_replace(None);
@@ -101,7 +98,7 @@ impl Link {
         self.is_superseded.store(false, Ordering::SeqCst);
         self.alarms.send_replace(Vec::new());
         self.refusal.send_replace(None);
-        *self.health() = LinkHealth::default();
+        *self.health.lock() = LinkHealth::default();
     }
 
     /// Keeps a connection to the source of this record, beginning with the URL number `first`. Returns only if the
@@ -144,7 +141,7 @@ impl Link {
             let response = match response.and_then(|response| self.check_fences().map(|()| response)) {
                 // The promotion of this standby needs the connection.
                 Err(failure) if failure == status::FENCED.into() => {
-                    self.health().problem = Some(format!("{url}: {}", cause(&failure)));
+                    self.health.lock().problem = Some(format!("{url}: {}", cause(&failure)));
                     publish();
                     tokio::time::sleep(RETRY).await;
                     continue;
@@ -156,7 +153,7 @@ impl Link {
             if header.revision < own {
                 return Ok(header.revision);
             }
-            self.health().problem = None;
+            self.health.lock().problem = None;
             publish();
             self.round.send_replace(SourceRound { number, generation, revision: header.revision });
             self.wanted.notified().await;
@@ -170,7 +167,7 @@ impl Link {
 
     /// Records a failure of the work with the source, and logs some of them.
     pub(super) fn report(&self, problem: String) {
-        let (now, mut health) = (self.clock.now(), self.health());
+        let (now, mut health) = (self.clock.now(), self.health.lock());
         if health.warned.is_none_or(|warned| now >= warned + WARNING_INTERVAL) {
             health.warned = Some(now);
             tracing::warn!(error = problem, "a call to the source of the standby failed");
@@ -180,7 +177,7 @@ impl Link {
 
     /// Why the source cannot be used, as far as that is known.
     pub(super) fn problem(&self) -> Option<String> {
-        self.health().problem.clone()
+        self.health.lock().problem.clone()
     }
 
     /// Waits for a member of the source of this generation.
@@ -229,16 +226,16 @@ impl Link {
     /// Takes the duration of `work` as the lag.
     pub(super) async fn measure<T>(&self, work: impl Future<Output = T>) -> T {
         let began = self.clock.now();
-        self.health().measuring = Some(began);
+        self.health.lock().measuring = Some(began);
         let result = work.await;
-        let mut health = self.health();
+        let mut health = self.health.lock();
         (health.lag, health.measuring) = (self.clock.now().saturating_sub(began), None);
         result
     }
 
     /// The revision of the last round, and the lag.
     pub(super) fn lag(&self) -> (i64, Duration) {
-        let (revision, health) = (self.round.borrow().revision, self.health());
+        let (revision, health) = (self.round.borrow().revision, self.health.lock());
         let waited = health.measuring.map_or(Duration::ZERO, |began| self.clock.now().saturating_sub(began));
         (revision, health.lag.max(waited))
     }

@@ -1,8 +1,8 @@
 //! Checks the threads of a process before its member starts.
 
-use std::sync::RwLock;
 use std::{io, thread};
 
+use parking_lot::RwLock;
 use resources::ThreadBudget;
 
 /// The threads that a start needs beside the workers of the runtime.

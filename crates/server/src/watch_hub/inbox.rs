@@ -1,13 +1,14 @@
 //! The inbox of the hub's thread.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use api::etcdserverpb::WatchCreateRequest;
 use bytes::Bytes;
 use host::Host;
 use mvcc::Commit;
+use parking_lot::{Mutex, MutexGuard};
 use prost::Message as _;
 use tokio::sync::{Notify, oneshot};
 use watch::Stats;
@@ -108,7 +109,7 @@ impl HubHandle {
     }
 
     pub(super) fn inbox(&self) -> MutexGuard<'_, Inbox> {
-        self.inbox.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inbox.lock()
     }
 
     /// Sends a message and wakes the hub.

@@ -1,13 +1,14 @@
 //! Outboxes with responses for clients, and the streams that send them.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker, ready};
 
 use api::etcdserverpb::WatchCreateRequest;
 use bytes::{Bytes, BytesMut};
 use host::Host;
+use parking_lot::{Mutex, MutexGuard};
 use watch::Outbox;
 
 use super::WatchUser;
@@ -90,7 +91,7 @@ impl AsRef<[u8]> for TakenPiece {
 impl Drop for TakenPiece {
     fn drop(&mut self) {
         (self.bytes, self.charge) = (Bytes::new(), None);
-        let mut buffer = self.outbox.buffer();
+        let mut buffer = self.outbox.buffer.lock();
         buffer.unsent.own -= self.size.own;
         buffer.unsent.shared -= self.size.shared;
         let starved = buffer.len() <= buffer.limit() / 4 && std::mem::take(&mut buffer.starved);
@@ -226,8 +227,8 @@ impl StreamOutbox {
             [header, id, events @ ..] if bytes - header.len() - id.len() >= self.shared_bytes => {
                 // The connection must not wait for the lock meanwhile. Only this thread appends, so the order stays.
                 drop(buffer);
-                let events = self.shared_events.lock().unwrap_or_else(PoisonError::into_inner).get(events);
-                buffer = self.buffer();
+                let events = self.shared_events.lock().get(events);
+                buffer = self.buffer.lock();
                 buffer.push_shared(&[header, id], events);
             }
             _ => buffer.push_own(|frames| push_frame(frames, response)),
@@ -238,19 +239,15 @@ impl StreamOutbox {
         }
     }
 
-    fn buffer(&self) -> MutexGuard<'_, OutboxBuffer> {
-        self.buffer.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Frees the space of a processed request.
     pub(super) fn answered(&self, bytes: usize) {
-        let mut buffer = self.buffer();
+        let mut buffer = self.buffer.lock();
         buffer.requests -= bytes;
         resume_requests(buffer);
     }
 
     pub(super) fn end(&self) {
-        let mut buffer = self.buffer();
+        let mut buffer = self.buffer.lock();
         buffer.ended = true;
         wake(buffer);
     }
@@ -258,11 +255,11 @@ impl StreamOutbox {
 
 impl Outbox for StreamOutbox {
     fn push(&self, response: &[&[u8]]) {
-        self.append(self.buffer(), response);
+        self.append(self.buffer.lock(), response);
     }
 
     fn offer(&self, response: &[&[u8]]) -> bool {
-        let mut buffer = self.buffer();
+        let mut buffer = self.buffer.lock();
         let has_room = buffer
             .has_room_for_events(response.iter().map(|part| part.len()).sum::<usize>() < self.shared_bytes);
         if has_room {
@@ -272,15 +269,15 @@ impl Outbox for StreamOutbox {
     }
 
     fn has_room(&self) -> bool {
-        self.buffer().has_room_for_events(false)
+        self.buffer.lock().has_room_for_events(false)
     }
 
     fn history_bytes(&self) -> usize {
-        self.buffer().limit()
+        self.buffer.lock().limit()
     }
 
     fn flush(&self) {
-        wake(self.buffer());
+        wake(self.buffer.lock());
     }
 }
 
@@ -323,13 +320,13 @@ impl Stream {
     }
 
     fn ask(&self, request: StreamRequest) {
-        self.outbox.buffer().requests += request.weight();
+        self.outbox.buffer.lock().requests += request.weight();
         self.hub_handle.send(Message::Request(self.id, request));
     }
 
     /// Ready when further requests may be read.
     pub(crate) fn poll_room(&self, cx: &Context<'_>) -> Poll<()> {
-        let mut buffer = self.outbox.buffer();
+        let mut buffer = self.outbox.buffer.lock();
         if buffer.has_room_for_requests() {
             return Poll::Ready(());
         }
@@ -339,13 +336,13 @@ impl Stream {
 
     /// The size of the response that exceeded the limit, if this is why the stream ended.
     pub(crate) fn too_large(&self) -> Option<usize> {
-        self.outbox.buffer().too_large
+        self.outbox.buffer.lock().too_large
     }
 
     /// All queued responses, which count as unsent until the next call.
     /// `None` when the hub has ended the stream, or after a response that is too large.
     pub(crate) fn poll_take(&self, cx: &Context<'_>) -> Poll<Option<Bytes>> {
-        let mut converted = self.converted.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut converted = self.converted.lock();
         *converted = None;
         *converted = ready!(self.poll_with(cx, OutboxBuffer::take_all));
         Poll::Ready(converted.as_mut().map(|piece| std::mem::take(&mut piece.bytes)))
@@ -362,7 +359,7 @@ impl Stream {
         cx: &Context<'_>,
         take: fn(&mut OutboxBuffer) -> (Bytes, UnsentBytes, Option<UnsentCharge>),
     ) -> Poll<Option<TakenPiece>> {
-        let mut buffer = self.outbox.buffer();
+        let mut buffer = self.outbox.buffer.lock();
         if buffer.is_drained() {
             if buffer.ended || buffer.too_large.is_some() {
                 return Poll::Ready(None);
@@ -405,10 +402,10 @@ mod tests {
                 (stream, expected)
             });
             if size >= SHARED_BYTES {
-                assert_eq!(Arc::strong_count(&watches.shared_events.lock().unwrap().get(&[&events])), 3 + 1);
+                assert_eq!(Arc::strong_count(&watches.shared_events.lock().get(&[&events])), 3 + 1);
             }
             let [(whole, expected), in_pieces @ ..] = streams;
-            assert!(whole.outbox.buffer().has_room_for_events(true));
+            assert!(whole.outbox.buffer.lock().has_room_for_events(true));
             assert_eq!(whole.outbox.has_room(), size < OUTBOX_BYTES);
             assert!(whole.poll_take(&cx) == Poll::Ready(Some(expected.freeze())));
             for (stream, expected) in in_pieces {

@@ -1,13 +1,14 @@
 //! Runs the hub's reads of the store on other threads.
 
 use std::future::poll_fn;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, StreamExt as _};
 use host::{Host, Work};
+use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::task::JoinError;
 use watch::{FinishedRead, Read};
@@ -32,7 +33,7 @@ impl Reads {
     pub(super) fn start(&self, read: Read) {
         let (host, _entered) = (self.host, self.runtime.enter());
         let (is_large, read) = (read.is_large(), Arc::new(Mutex::new(Some(read))));
-        let run = move || read.lock().unwrap_or_else(PoisonError::into_inner).take().map(Read::run);
+        let run = move || read.lock().take().map(Read::run);
         // The allocator keeps the free memory of a thread, so each thread of the pool would keep that of a large read.
         let own_thread = is_large.then(|| {
             let run = run.clone();

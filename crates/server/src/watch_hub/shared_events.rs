@@ -6,9 +6,10 @@
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hasher as _};
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 
 use super::unsent::{UnsentCharge, UnsentMemory};
 
@@ -42,7 +43,7 @@ impl SharedLines {
         if line.len() < SHARED_BYTES {
             return line.into();
         }
-        Bytes::from_owner(EventBytes(self.0.lock().unwrap_or_else(PoisonError::into_inner).get(&[&line])))
+        Bytes::from_owner(EventBytes(self.0.lock().get(&[&line])))
     }
 }
 

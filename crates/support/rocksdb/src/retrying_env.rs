@@ -4,9 +4,9 @@
 
 use std::collections::BTreeMap;
 use std::ffi::{CStr, c_char, c_void};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use rocksdb_upstream::Env;
 
 type Attempt = unsafe extern "C" fn(call: *mut c_void) -> *const c_char;
@@ -23,7 +23,7 @@ pub(crate) fn get(timeout: Duration) -> Env {
     static ALL: Mutex<BTreeMap<Duration, Env>> = Mutex::new(BTreeMap::new());
     // SAFETY: The function returns a new, valid object.
     let new = || unsafe { Env::from_raw(etcd_rs_retrying_env(retry, timeout.as_secs())) };
-    ALL.lock().unwrap_or_else(PoisonError::into_inner).entry(timeout).or_insert_with(new).clone()
+    ALL.lock().entry(timeout).or_insert_with(new).clone()
 }
 
 /// `call` keeps the result.

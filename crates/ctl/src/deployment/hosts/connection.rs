@@ -11,9 +11,11 @@ use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt as _;
 use std::process::{Child, Command, Stdio};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::thread;
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 use crate::{go, prompt};
 
@@ -57,19 +59,19 @@ impl Connection {
     pub(super) fn open(address: &str, password: &mut Option<String>) -> Result<Self, String> {
         let mut connection =
             Self::start(address).map_err(|error| format!("cannot run ssh: {}", go::os_error(&error)))?;
-        let ssh = connection.ssh.get_mut().unwrap_or_else(PoisonError::into_inner);
+        let ssh = connection.ssh.get_mut();
         let Some(errors) = ssh.stderr.take() else { unreachable!("it is a pipe") };
         let messages = Arc::clone(&connection.messages);
         spawn(move || {
             for line in BufReader::new(errors).split(b'\n').map_while(Result::ok) {
-                lock(&messages).push(String::from_utf8_lossy(&line).into_owned());
+                messages.lock().push(String::from_utf8_lossy(&line).into_owned());
             }
         })?;
         connection.become_root(address, password)?;
-        lock(&connection.messages).clear();
+        connection.messages.lock().clear();
         connection.send(SERVE.as_bytes())?;
         connection.read_until(&[READY])?;
-        lock(&connection.messages).clear();
+        connection.messages.lock().clear();
         let input = Arc::downgrade(&connection.input);
         spawn(move || beat(&input))?;
         Ok(connection)
@@ -128,7 +130,7 @@ impl Connection {
         stdin: &[u8],
         limit: Option<Duration>,
     ) -> Result<Response<Vec<u8>>, String> {
-        let (mut output, mut header) = (lock(&self.output), String::new());
+        let (mut output, mut header) = (self.output.lock(), String::new());
         let failed = |error| self.failed(&error, limit);
         self.input_control
             .set_write_timeout(limit)
@@ -136,7 +138,7 @@ impl Connection {
             .map_err(failed)?;
         let request =
             [format!("{:10}{:10}{script}\n", script.len() + 1, stdin.len()).as_bytes(), stdin].concat();
-        let written = lock(&self.input).write_all(&request);
+        let written = self.input.lock().write_all(&request);
         written.and_then(|()| output.read_line(&mut header)).map_err(failed)?;
         let numbers: Vec<u64> = header.split_whitespace().map_while(|word| word.parse().ok()).collect();
         let [status, stdout, stderr] = numbers[..] else { return Err(self.lost()) };
@@ -154,17 +156,17 @@ impl Connection {
     }
 
     fn send(&self, bytes: &[u8]) -> Result<(), String> {
-        let written = lock(&self.input).write_all(bytes);
+        let written = self.input.lock().write_all(bytes);
         written.map_err(|_| self.lost())
     }
 
     fn read_until(&self, marks: &[&'static str]) -> Result<&'static str, String> {
-        for line in lock(&self.output).by_ref().split(b'\n') {
+        for line in self.output.lock().by_ref().split(b'\n') {
             let line = line.map_err(|error| self.failed(&error, Some(SILENCE)))?;
             let line = String::from_utf8_lossy(&line);
             match marks.iter().find(|mark| line.trim() == **mark) {
                 Some(mark) => return Ok(mark),
-                None => lock(&self.messages).push(line.into_owned()),
+                None => self.messages.lock().push(line.into_owned()),
             }
         }
         Err(self.lost())
@@ -173,7 +175,8 @@ impl Connection {
     /// Like [`lost`](Self::lost), after an error that may be a timeout.
     fn failed(&self, error: &io::Error, limit: Option<Duration>) -> String {
         if let (ErrorKind::WouldBlock | ErrorKind::TimedOut, Some(limit)) = (error.kind(), limit) {
-            lock(&self.messages)
+            self.messages
+                .lock()
                 .push(format!("the host has not responded for {}", go::Duration::from(limit)));
         }
         self.lost()
@@ -189,8 +192,8 @@ impl Connection {
                 thread::sleep(Duration::from_millis(20));
             }
         }
-        drop(lock(&self.ssh).kill());
-        let messages = lock(&self.messages);
+        drop(self.ssh.lock().kill());
+        let messages = self.messages.lock();
         let lines: Vec<&str> =
             messages.iter().map(|line| line.trim()).filter(|line| !line.is_empty()).collect();
         match &lines[lines.len().saturating_sub(LINES_SHOWN)..] {
@@ -204,7 +207,7 @@ impl Connection {
 fn beat(input: &Weak<Mutex<UnixStream>>) {
     while let Some(input) = input.upgrade() {
         // A long request reads no heartbeats, so a write may time out.
-        drop(lock(&input).write_all(format!("{0:10}{0:10}", 0).as_bytes()));
+        drop(input.lock().write_all(format!("{0:10}{0:10}", 0).as_bytes()));
         drop(input);
         thread::sleep(HEARTBEAT);
     }
@@ -212,10 +215,6 @@ fn beat(input: &Weak<Mutex<UnixStream>>) {
 
 fn spawn(work: impl FnOnce() + Send + 'static) -> Result<(), String> {
     thread::Builder::new().spawn(work).map(drop).map_err(|error| format!("cannot start a thread: {error}"))
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// A text as one word of a shell.

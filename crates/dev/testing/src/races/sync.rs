@@ -1,8 +1,8 @@
 //! Locks and atomics with a scheduling point before and after each operation.
 
 use std::ops::{Deref, DerefMut};
+use std::sync::Arc;
 use std::sync::atomic::{self, Ordering};
-use std::sync::{self, Arc, LockResult, PoisonError, TryLockError};
 
 use crate::races::{is_checking, scheduling_point};
 
@@ -13,35 +13,31 @@ fn step<T>(operation: impl FnOnce() -> T) -> T {
     result
 }
 
-/// Wraps [`std::sync::Mutex`].
+/// Wraps [`parking_lot::Mutex`].
 #[derive(Debug, Default)]
-pub struct Mutex<T>(sync::Mutex<T>);
+pub struct Mutex<T>(parking_lot::Mutex<T>);
 
 impl<T> Mutex<T> {
     /// Creates an unlocked mutex.
     pub const fn new(value: T) -> Self {
-        Self(sync::Mutex::new(value))
+        Self(parking_lot::Mutex::new(value))
     }
 
     /// Waits for the lock.
-    ///
-    /// # Errors
-    /// A thread panicked while it held the lock.
-    pub fn lock(&self) -> LockResult<MutexGuard<'_, T>> {
+    pub fn lock(&self) -> MutexGuard<'_, T> {
         scheduling_point();
         // The holder runs on the same thread of the system, so blocking would stop the holder, too.
-        while is_checking() && matches!(self.0.try_lock(), Err(TryLockError::WouldBlock)) {
+        while is_checking() && self.0.is_locked() {
             shuttle::thread::yield_now();
         }
-        let wrap = |guard| MutexGuard { guard, _unlocked: PointOnDrop };
-        self.0.lock().map(wrap).map_err(|poisoned| PoisonError::new(wrap(poisoned.into_inner())))
+        MutexGuard { guard: self.0.lock(), _unlocked: PointOnDrop }
     }
 }
 
-/// Wraps [`std::sync::MutexGuard`].
+/// Wraps [`parking_lot::MutexGuard`].
 #[derive(Debug)]
 pub struct MutexGuard<'a, T> {
-    guard: sync::MutexGuard<'a, T>,
+    guard: parking_lot::MutexGuard<'a, T>,
     /// Fields are dropped in order, so this point comes after the unlock.
     _unlocked: PointOnDrop,
 }
@@ -150,7 +146,7 @@ mod tests {
     #[should_panic(expected = "an update was lost")]
     fn a_lost_update_is_found() {
         crate::races::check(|| {
-            add_twice(|(_, sum)| sum.store(sum.load(Ordering::SeqCst) + 1, Ordering::SeqCst))
+            add_twice(|(_, sum)| sum.store(sum.load(Ordering::SeqCst) + 1, Ordering::SeqCst));
         });
     }
 
@@ -158,7 +154,7 @@ mod tests {
     fn a_lock_that_is_held_across_scheduling_points_excludes_other_threads() {
         crate::races::check(|| {
             add_twice(|(lock, sum)| {
-                let _guard = lock.lock().unwrap();
+                let _guard = lock.lock();
                 sum.store(sum.load(Ordering::SeqCst) + 1, Ordering::SeqCst);
             });
         });

@@ -1,10 +1,10 @@
 //! What the peer port tells and hears while a member has no data.
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use http::HeaderMap;
+use parking_lot::Mutex;
 use raftlog::PeerService;
 use tokio::time::Instant;
 
@@ -40,22 +40,18 @@ impl Default for EmptyPort {
 }
 
 impl EmptyPort {
-    fn heard(&self) -> MutexGuard<'_, Heard> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Sets what the port tells other members.
     pub(crate) fn report(&self, own: EmptyMember) {
-        self.heard().own = Some(own);
+        self.0.lock().own = Some(own);
     }
 
     pub(super) fn reported(&self) -> Option<EmptyMember> {
-        self.heard().own
+        self.0.lock().own
     }
 
     /// Records a raft call, which shows that a cluster counts on a member at this address.
     pub(super) fn record_call(&self, headers: &HeaderMap) {
-        let heard = &mut *self.heard();
+        let heard = &mut *self.0.lock();
         (heard.called, heard.was_called) = (Instant::now(), true);
         for url in PeerService::caller_urls(headers).filter_map(|url| Url::parse(url).ok()) {
             if !heard.callers.contains(&url) {
@@ -68,15 +64,15 @@ impl EmptyPort {
     }
 
     pub(crate) fn was_called(&self) -> bool {
-        self.heard().was_called
+        self.0.lock().was_called
     }
 
     pub(crate) fn callers(&self) -> Vec<Url> {
-        self.heard().callers.iter().cloned().collect()
+        self.0.lock().callers.iter().cloned().collect()
     }
 
     /// The time for which the port has been open without a call from a cluster.
     pub(crate) fn quiet_for(&self) -> Duration {
-        self.heard().called.elapsed()
+        self.0.lock().called.elapsed()
     }
 }

@@ -9,11 +9,11 @@ use std::io::{self, Write};
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::os::unix::net::UnixDatagram;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use flate2::Compression;
 use flate2::write::GzEncoder;
+use parking_lot::Mutex;
 use tracing::Level;
 
 use super::timestamp;
@@ -179,7 +179,7 @@ fn is_time(text: &str) -> bool {
 fn tidy(path: &Path, rotation: LogRotation, bytes_max: u64) -> io::Result<()> {
     // Small files rotate in quick succession, and two threads must not count or compress the same one.
     static TIDYING: Mutex<()> = Mutex::new(());
-    let _alone = TIDYING.lock().unwrap_or_else(PoisonError::into_inner);
+    let _alone = TIDYING.lock();
     let (before, after) = around(path);
     let (before, after) = (before.to_string_lossy(), after.to_string_lossy());
     let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));

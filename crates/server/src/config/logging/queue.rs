@@ -4,9 +4,10 @@
 
 use std::collections::VecDeque;
 use std::io;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Condvar, Mutex};
 use tracing::Level;
 
 use super::output::Output;
@@ -43,12 +44,8 @@ impl LineQueue {
         Ok(queue)
     }
 
-    fn state(&self) -> MutexGuard<'_, QueuedLines> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(super) fn push(&self, level: Level, line: Arc<str>) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.bytes += line.len();
         while state.bytes > QUEUE_BYTES
             && let Some((_, oldest)) = state.lines.pop_front()
@@ -63,17 +60,16 @@ impl LineQueue {
     }
 
     pub(super) fn dropped(&self) -> u64 {
-        self.state().dropped
+        self.state.lock().dropped
     }
 
     /// Waits until the lines so far are written, or the output has accepted no line for `timeout`.
     pub(super) fn flush(&self, timeout: Duration) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let last = state.added;
         while state.written < last {
             let before = state.written;
-            let waited = self.written.wait_timeout_while(state, timeout, |state| state.written == before);
-            state = waited.unwrap_or_else(PoisonError::into_inner).0;
+            self.written.wait_while_for(&mut state, |state| state.written == before, timeout);
             if state.written == before {
                 return;
             }
@@ -83,12 +79,12 @@ impl LineQueue {
     fn write_to(&self, mut output: Output, format: LogFormat) {
         let mut write = |level, line: &str| {
             if output.write(level, line).is_err() && Output::stderr().write(level, line).is_err() {
-                self.state().dropped += 1;
+                self.state.lock().dropped += 1;
             }
         };
         loop {
-            let waited = self.filled.wait_while(self.state(), |state| state.lines.is_empty());
-            let mut state = waited.unwrap_or_else(PoisonError::into_inner);
+            let mut state = self.state.lock();
+            self.filled.wait_while(&mut state, |state| state.lines.is_empty());
             let (level, line) = state.lines.pop_front().expect("the wait ends with a line");
             state.bytes -= line.len();
             let number = state.added - state.lines.len() as u64;
@@ -98,7 +94,7 @@ impl LineQueue {
                 write(Level::WARN, &super::render_gap(format, missing));
             }
             write(level, &line);
-            self.state().written = number;
+            self.state.lock().written = number;
             self.written.notify_all();
         }
     }

@@ -1,7 +1,7 @@
 //! The Store service: what this member did in the last hour.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use api::Method;
@@ -11,6 +11,7 @@ use api::internal::peer_response::Response;
 use api::internal::{MemberStatus, MemberStatusRequest};
 use bytes::Bytes;
 use diagnosis::Latency;
+use parking_lot::Mutex;
 
 use crate::grpc::{Framed, GrpcMetrics};
 use crate::member::MemberState;
@@ -29,10 +30,6 @@ const MEMBER_TIMEOUT: Duration = Duration::from_secs(1);
 pub(crate) struct Activity(Mutex<VecDeque<Sample>>);
 
 impl Activity {
-    fn samples(&self) -> MutexGuard<'_, VecDeque<Sample>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Takes samples for as long as the member runs.
     pub(crate) async fn record(self: Arc<Self>, metrics: Arc<GrpcMetrics>, member: Arc<MemberState>) {
         let totals = || [true, false].map(|is_write| call_totals(&metrics, is_write));
@@ -43,7 +40,7 @@ impl Activity {
             let [(writes, write_seconds), (reads, read_seconds)] =
                 [0, 1].map(|at| rate_and_mean(now[at].since(before[at])));
             before = now;
-            let mut samples = self.samples();
+            let mut samples = self.0.lock();
             if samples.len() == SAMPLES_MAX {
                 samples.pop_front();
             }
@@ -85,7 +82,7 @@ pub(crate) async fn activity(server: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) 
     encode::frame(&ActivityResponse {
         header: Some(server.member.header_now()),
         interval: INTERVAL.as_secs().cast_signed(),
-        samples: server.activity.samples().iter().copied().collect(),
+        samples: server.activity.0.lock().iter().copied().collect(),
         members,
     })
 }

@@ -4,12 +4,13 @@
 //! enough events: seconds on a busy member, and up to a minute on a quiet one.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use diagnosis::{
     Check, CpuTime, ELECTIONS_WINDOW, Fsyncs, Latency, MemberFacts, STALL_SECONDS, Share, Watchers,
 };
+use parking_lot::Mutex;
 use raftlog::{Histogram, Node};
 use resources::cgroup;
 
@@ -71,10 +72,6 @@ impl Trends {
         Self { member, node, metrics, security, cpu: Mutex::default(), samples: Mutex::default() }
     }
 
-    fn samples(&self) -> MutexGuard<'_, VecDeque<TrendSample>> {
-        self.samples.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Takes samples for as long as the member runs.
     pub(crate) async fn record(self: Arc<Self>) {
         let mut quiet_until = [Duration::ZERO; LOGGED.len()];
@@ -90,8 +87,8 @@ impl Trends {
                     }
                 }
             }
-            self.samples().retain(|sample| sample.at + ELECTIONS_WINDOW > now.at);
-            self.samples().push_back(now);
+            self.samples.lock().retain(|sample| sample.at + ELECTIONS_WINDOW > now.at);
+            self.samples.lock().push_back(now);
             self.member.clock.tick(INTERVAL).await;
         }
     }
@@ -106,7 +103,7 @@ impl Trends {
         MemberFacts {
             now: self.member.clock.unix().as_secs().cast_signed(),
             uptime_seconds: now.at.as_secs_f64(),
-            ..recent(self.samples().make_contiguous(), now, syncing)
+            ..recent(self.samples.lock().make_contiguous(), now, syncing)
         }
     }
 
@@ -131,7 +128,7 @@ impl Trends {
             // Learning of the first leader is no election.
             elections: log.leader_changes.saturating_sub(1),
             throttling: cgroup::throttling(|path| is_real.then(|| std::fs::read_to_string(path).ok())?),
-            cpu: is_real.then(|| self.cpu.lock().unwrap_or_else(PoisonError::into_inner).read()).flatten(),
+            cpu: is_real.then(|| self.cpu.lock().read()).flatten(),
             watches: watches.ok().flatten(),
             rejections: self.security.client.as_deref().map(tls::Acceptor::rejections).unwrap_or_default(),
         }

@@ -5,12 +5,13 @@
 
 use std::future::poll_fn;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use http::{Request, Version};
 use hyper::rt::Write as _;
 use hyper::upgrade::{OnUpgrade, Upgraded};
+use parking_lot::Mutex;
 
 use super::memory::{ClientMemory, ConnectionMemory, Reservation};
 
@@ -36,11 +37,7 @@ impl Upgrade {
     where
         F: Future<Output = ()> + Send + 'static,
     {
-        self.state().protocol = Some(Box::new(|io, memory| Box::pin(protocol(io, memory))));
-    }
-
-    fn state(&self) -> MutexGuard<'_, UpgradeState> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().protocol = Some(Box::new(|io, memory| Box::pin(protocol(io, memory))));
     }
 
     /// Adds the extension if the request asks for an upgrade.
@@ -48,14 +45,14 @@ impl Upgrade {
         if request.version() == Version::HTTP_11
             && let Some(connection) = request.extensions_mut().remove()
         {
-            self.state().connection = Some(connection);
+            self.0.lock().connection = Some(connection);
             request.extensions_mut().insert(self.clone());
         }
     }
 
     /// Serves what remains of a connection that hyper has ended without an error.
     pub(super) async fn finish(self, memory: &Arc<ConnectionMemory>) {
-        let UpgradeState { connection, protocol } = std::mem::take(&mut *self.state());
+        let UpgradeState { connection, protocol } = std::mem::take(&mut *self.0.lock());
         let Some(connection) = connection else { return };
         let Ok(mut io) = connection.await else { return };
         let _buffers = Reservation::new(memory, BUFFER_BYTES);

@@ -27,18 +27,14 @@ pub(crate) struct Flags {
     /// Run only these workloads.
     #[arg(long, value_enum, value_delimiter = ',')]
     pub(crate) only: Vec<LoadName>,
-    /// The number of keys for the workloads `keys`, `snapshot`, `backup` and `large`; `standby` has a tenth as many keys, and
-    /// a hundredth as many leases [default: 1000000, for `large` 300000, with --quick 50000]
+    /// The number of keys for the workloads `keys`, `snapshot` and `large` [default: 1000000, for `large` 300000, with --quick 50000]
     #[arg(long)]
     pub(crate) keys: Option<u64>,
-    /// The number of changes in the workload `backup` [default: the number of keys]
-    #[arg(long, value_name = "CHANGES", value_parser = clap::value_parser!(u64).range(10..))]
-    pub(crate) backup_changes: Option<u64>,
     /// The size of a value in the workload `snapshot`, in bytes.
     #[arg(long, value_name = "BYTES", default_value_t = messages::VALUE_BYTES)]
     pub(crate) snapshot_value: usize,
-    /// The duration of each timed workload, in seconds. `fairness` measures six times as long, `rates` three times, and the
-    /// lag of `standby` twice as long. `kubernetes` has a fixed schedule.
+    /// The duration of each timed workload, in seconds. `fairness` measures six times as long, and `rates` three times.
+    /// `kubernetes` has a fixed schedule.
     #[arg(long, default_value_t = 5)]
     pub(crate) seconds: u64,
     /// The updates per second in the workload `large` with --compactions [default: 500]
@@ -50,12 +46,6 @@ pub(crate) struct Flags {
     /// Give the workloads `kubernetes` and `rates` objects that do not compress, like encrypted ones.
     #[arg(long)]
     pub(crate) random_objects: bool,
-    /// How long the workload `soak` runs, in seconds.
-    #[arg(long, value_name = "SECONDS", default_value_t = 1800, value_parser = clap::value_parser!(u64).range(1..))]
-    pub(crate) soak_seconds: u64,
-    /// The clients that come and go each second in that time.
-    #[arg(long, value_name = "RATE", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=100_000))]
-    pub(crate) soak_rate: u32,
     /// Run only these faults in the workload `faults`.
     #[arg(long, value_enum, value_delimiter = ',')]
     pub(crate) faults: Vec<Fault>,
@@ -124,8 +114,6 @@ pub(crate) enum LoadName {
     Fanout,
     /// A client that puts one key after the other, with up to 10,000 watches on the key over 100 streams.
     Serial,
-    /// 10,000 watches through the gRPC proxy of each product, over 100 streams.
-    Proxy,
     /// 10,000 leases kept alive over 100 streams.
     KeepAlive,
     /// 20,000 leases that expire together.
@@ -151,14 +139,6 @@ pub(crate) enum LoadName {
     Audit,
     /// A million keys: save a snapshot, restore it, start a member from it.
     Snapshot,
-    /// A million keys and a million changes: puts beside `backup run`, and exports.
-    Backup,
-    /// A standby of a source with 100,000 keys and 10,000 leases: first copy, lag, puts through it, promotion.
-    Standby,
-    /// The longest put at a source with 1,000,000 keys, while a standby compares its data.
-    Comparison,
-    /// Connections, logins, watches and leases that come and go on three members: memory, files and disk over time.
-    Soak,
     /// The library `Db` beside redb: durable commits of 1 and 64 writers, and files and memory over a million commits.
     Embedded,
     /// The library `Replica` with a state of 200 MB: the longest command during saves and while a member joins.
@@ -183,7 +163,6 @@ impl Flags {
         self.data.push(std::process::id().to_string());
         if self.quick {
             self.seconds = self.seconds.min(2);
-            self.soak_seconds = self.soak_seconds.min(12);
             self.rounds = 1;
             self.keys.get_or_insert(50_000);
         }

@@ -2,7 +2,6 @@
 
 pub(crate) mod audit;
 pub(crate) mod auth;
-pub(crate) mod backup;
 pub(crate) mod cloud;
 pub(crate) mod cluster;
 pub(crate) mod failover;
@@ -16,12 +15,9 @@ pub(crate) mod large;
 pub(crate) mod lease;
 pub(crate) mod list;
 pub(crate) mod memory;
-pub(crate) mod proxy;
 pub(crate) mod rates;
 pub(crate) mod safeguards;
 pub(crate) mod snapshot;
-pub(crate) mod soak;
-pub(crate) mod standby;
 pub(crate) mod watch;
 
 use std::cell::RefCell;

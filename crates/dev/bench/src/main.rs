@@ -47,8 +47,8 @@ use tokio::sync::Mutex;
 use crate::baton::Baton;
 use crate::conditions::Conditions;
 use crate::flags::LoadName::{
-    Audit, Auth, Backup, Cloud, Cluster, Comparison, Expiry, Failover, Fairness, Fanout, Faults, Get,
-    KeepAlive, Keys, Kubernetes, List, Memory, Proxy, Put, Rates, Serial, Snapshot, Soak, Standby, Txn,
+    Audit, Auth, Cloud, Cluster, Expiry, Failover, Fairness, Fanout, Faults, Get, KeepAlive, Keys,
+    Kubernetes, List, Memory, Put, Rates, Serial, Snapshot, Txn,
 };
 use crate::flags::{Flags, LoadName, Side};
 use crate::load::Bench;
@@ -165,15 +165,10 @@ async fn groups(flags: &Flags, products: &[Product], results: &RefCell<Results>)
         (&[Faults], 1),
         (&[Auth], flags.rounds),
         (&[Audit], flags.rounds),
-        (&[Proxy], flags.rounds),
         (&[Snapshot], 1),
         (&[List], 1),
         (&[Fairness], flags.rounds),
-        (&[Backup], 1),
-        (&[Standby], 1),
-        (&[Comparison], 1),
         (&[Memory], 1),
-        (&[Soak], 1),
     ];
     for (loads, rounds) in groups.into_iter().filter(|(loads, _)| flags.wants_any(loads)) {
         for round in 0..rounds {
@@ -203,7 +198,7 @@ async fn measure(
     report::turn(&product.name, pace);
     results.borrow_mut().paces.push(pace);
     let members = match group {
-        Cluster | Cloud | Rates | Failover | Soak => 3,
+        Cluster | Cloud | Rates | Failover => 3,
         // Each trial starts its own members.
         Faults => 0,
         _ => 1,
@@ -214,7 +209,6 @@ async fn measure(
         _ => Setup::Plain,
     };
     let further = match group {
-        Soak => load::soak::FLAGS.map(str::to_owned).into(),
         Kubernetes => load::kubernetes::member_flags(flags),
         _ => Vec::new(),
     };
@@ -233,14 +227,9 @@ async fn measure(
         Faults => load::faults::all(bench).await,
         Audit => load::audit::all(bench).await,
         Auth => load::auth::all(bench).await,
-        Proxy => load::proxy::all(bench).await,
         Snapshot => load::snapshot::all(bench).await,
         List => load::list::all(bench).await,
         Fairness => load::fairness::all(bench).await,
-        Backup => load::backup::all(bench).await,
-        Comparison => load::standby::comparison(bench).await,
-        Standby => load::standby::all(bench).await,
-        Soak => load::soak::all(bench).await,
         LoadName::Embedded | LoadName::Replicas | LoadName::Safeguards | LoadName::Large => {
             bail!("this load is in no group")
         }

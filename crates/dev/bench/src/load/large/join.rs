@@ -15,12 +15,12 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{Instant, interval, sleep, sleep_until, timeout};
 
 use super::LargeFlags;
+use super::process::disk_usage;
 use super::process::{MeteredProcess, STALL};
 use super::store::{LargeStore, expect_keys};
 use crate::bulk_client::BulkClient;
 use crate::data_set::KEY_BYTES;
 use crate::load::faults::members::retry;
-use crate::load::soak::disk_usage;
 use crate::results::Unit;
 use crate::server::Member;
 
@@ -86,7 +86,7 @@ impl LargeStore<'_> {
         run.bytes("join", "bytes put meanwhile", written.get());
         run.bytes("join", "disk, member", files);
         result?;
-        let received = disk_usage(directory.path()).1;
+        let received = disk_usage(directory.path());
         run.bytes("join", "disk, new member", received);
         run.add(
             "join",
@@ -128,7 +128,7 @@ async fn catch_up(
         if lag <= 0 {
             return Ok(());
         }
-        let reached = (best.0.max(disk_usage(directory).1 >> 20), process.peak.get() >> 20, best.2.min(lag));
+        let reached = (best.0.max(disk_usage(directory) >> 20), process.peak.get() >> 20, best.2.min(lag));
         if reached != best {
             (best, progressed) = (reached, Instant::now());
         }

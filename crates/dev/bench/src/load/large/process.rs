@@ -1,7 +1,8 @@
 //! Starts members and tools, and measures them while they work.
 
 use std::cell::{Cell, RefCell};
-use std::fs::File;
+use std::fs::{self, File};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
@@ -185,5 +186,13 @@ impl LargeRun<'_> {
             self.bytes(step, &format!("peak memory, {role}"), peak.get());
         }
         Ok(output)
+    }
+}
+
+/// The disk space of the files below `path`. Files may be deleted meanwhile.
+pub(super) fn disk_usage(path: &Path) -> u64 {
+    match fs::read_dir(path) {
+        Ok(entries) => entries.flatten().map(|entry| disk_usage(&entry.path())).sum(),
+        Err(_) => fs::metadata(path).map_or(0, |file| file.blocks() * 512),
     }
 }

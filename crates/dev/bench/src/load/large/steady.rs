@@ -13,12 +13,12 @@ use tempfile::TempDir;
 
 use super::LargeRun;
 use super::process::MeteredProcess;
+use super::process::disk_usage;
 use super::store::{expect_keys, serving};
 use crate::bulk_client::BulkClient;
 use crate::closed_loop::{self, Numbered, Shape, Until};
 use crate::data_set::ALL;
 use crate::load::keys::read_pages;
-use crate::load::soak::disk_usage;
 use crate::load::watch::Audience;
 use crate::messages::{self, COMPACT, PUT, frame, framed};
 use crate::results::Unit;
@@ -191,7 +191,7 @@ impl SteadyWorkload<'_> {
 
     /// The mean disk usage of a member.
     fn disk_bytes(&self) -> u64 {
-        disk_usage(self.directory.path()).1 / self.targets.len() as u64
+        disk_usage(self.directory.path()) / self.targets.len() as u64
     }
 }
 

@@ -7,11 +7,11 @@ use api::etcdserverpb as pb;
 use tempfile::TempDir;
 use tokio::time::{sleep, timeout};
 
+use super::process::disk_usage;
 use super::process::{MeteredProcess, POLL};
 use super::{LargeRun, LargeStep};
 use crate::bulk_client::BulkClient;
 use crate::data_set::{ALL, FIFTH, first_page};
-use crate::load::soak::disk_usage;
 use crate::messages::{self, COMPACT, RANGE, framed};
 use crate::proc;
 use crate::server::Member;
@@ -77,7 +77,7 @@ impl<'a> LargeStore<'a> {
     }
 
     pub(super) fn disk_bytes(&self) -> u64 {
-        disk_usage(self.directory.path()).1
+        disk_usage(self.directory.path())
     }
 
     async fn memory_at_rest(&self) -> Result<u64> {

@@ -1,7 +1,7 @@
 //! The steps that copy the store with a tool. Each file is deleted as soon as the next one is complete.
 
 use std::fs;
-use std::path::{self, Path};
+use std::path::{self, Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
@@ -9,11 +9,10 @@ use api::etcdserverpb as pb;
 use tempfile::TempDir;
 use tokio::time::sleep;
 
+use super::process::disk_usage;
 use super::process::{MeteredProcess, POLL};
 use super::store::{LargeStore, serving};
 use crate::bulk_client::BulkClient;
-use crate::load::backup::objects;
-use crate::load::soak::disk_usage;
 use crate::results::Unit;
 use crate::server::Member;
 
@@ -54,7 +53,7 @@ impl LargeStore<'_> {
         };
         run.measure("backup run", &[&tool, &self.process], Box::pin(work)).await?;
         drop(tool);
-        run.bytes("backup run", "disk", disk_usage(&store).1);
+        run.bytes("backup run", "disk", disk_usage(&store));
         let tool = self.tool(None, directory, &format!("backup export store --key-file=key {FILE}"))?;
         run.measure("export", &[&tool], tool.finish()).await?;
         fs::remove_dir_all(store)?;
@@ -100,4 +99,16 @@ impl LargeStore<'_> {
         command.env_clear().env("TMPDIR", directory).current_dir(directory).args(line.split(' '));
         self.run.spawn("tool", &mut command, flags.large.tool_memory)
     }
+}
+
+/// The objects of one kind in the backup, with the last revision in their names.
+fn objects(directory: &Path, kind: &str) -> Vec<(PathBuf, u64)> {
+    let entries =
+        |path: PathBuf| fs::read_dir(path).into_iter().flatten().flatten().map(|entry| entry.path());
+    let files = entries(directory.join("store")).flat_map(entries);
+    let with_revision = |file: PathBuf| {
+        let revision = file.file_name()?.to_str()?.strip_suffix(kind)?.split('-').nth(1)?.parse().ok()?;
+        Some((file, revision))
+    };
+    files.filter_map(with_revision).collect()
 }

@@ -62,24 +62,6 @@ impl Figure {
         let [p50, p99] = [0.5, 0.99].map(|share| Some(latencies.quantile(share)));
         Self { p50, p99, max: Some(latencies.max()), ..self }
     }
-
-    /// The means of the numbers of two figures, with the longer pause and both notes.
-    pub(crate) fn mean(&self, other: &Self) -> Self {
-        let time = |a: Option<Duration>, b: Option<Duration>| Some((a? + b?) / 2);
-        let number = |a: Option<f64>, b: Option<f64>| Some(f64::midpoint(a?, b?));
-        let mut notes: Vec<&str> = self.note.iter().chain(&other.note).map(String::as_str).collect();
-        notes.dedup();
-        Self {
-            value: f64::midpoint(self.value, other.value),
-            p50: time(self.p50, other.p50),
-            p99: time(self.p99, other.p99),
-            max: time(self.max, other.max),
-            cpu_micros: number(self.cpu_micros, other.cpu_micros),
-            written: number(self.written, other.written),
-            pause: self.pause.max(other.pause),
-            note: (!notes.is_empty()).then(|| notes.join("; ")),
-        }
-    }
 }
 
 /// The figures of one load, for each product and round.
@@ -91,16 +73,29 @@ pub(crate) struct Row {
 }
 
 impl Row {
-    /// The median figure of a product. With an even number of rounds, its numbers are the means of the middle two.
+    /// The median of each number over the rounds of a product, with the longest pause and all notes.
     pub(crate) fn median(&self, product: usize) -> Option<Figure> {
-        let mut figures: Vec<&Figure> = self.figures.get(product)?.iter().collect();
-        if self.load.starts_with(FIXED) {
-            // All rounds have the same rate, except for noise.
-            figures.sort_by_key(|figure| figure.p50);
-        } else {
-            figures.sort_by(|a, b| a.value.total_cmp(&b.value));
-        }
-        Some(figures[figures.len().checked_sub(1)? / 2].mean(figures[figures.len() / 2]))
+        let rounds = self.figures.get(product)?;
+        let number = |column: &dyn Fn(&Figure) -> Option<f64>| {
+            let mut numbers: Vec<f64> = rounds.iter().filter_map(column).collect();
+            numbers.sort_by(f64::total_cmp);
+            Some(f64::midpoint(numbers[numbers.len().checked_sub(1)? / 2], numbers[numbers.len() / 2]))
+        };
+        let time = |column: fn(&Figure) -> Option<Duration>| {
+            number(&|round| Some(column(round)?.as_secs_f64())).map(Duration::from_secs_f64)
+        };
+        let mut notes: Vec<&str> = rounds.iter().filter_map(|round| round.note.as_deref()).collect();
+        notes.dedup();
+        Some(Figure {
+            value: number(&|round| Some(round.value))?,
+            p50: time(|round| round.p50),
+            p99: time(|round| round.p99),
+            max: time(|round| round.max),
+            cpu_micros: number(&|round| round.cpu_micros),
+            written: number(&|round| round.written),
+            pause: rounds.iter().filter_map(|round| round.pause).max(),
+            note: (!notes.is_empty()).then(|| notes.join("; ")),
+        })
     }
 
     /// How many times better the first product is than the second.
@@ -203,8 +198,8 @@ mod tests {
     }
 
     #[test]
-    fn the_median_round_of_a_fixed_rate_has_the_median_latency() {
-        // Regression: the noise in the rate chose the round.
+    fn each_column_has_its_own_median() {
+        // Regression: at a fixed rate, the noise in the rate chose the latency.
         let figures = [(199.1, 2), (199.2, 9), (199.3, 1)].map(|(value, millis)| Figure {
             value,
             p50: Some(Duration::from_millis(millis)),

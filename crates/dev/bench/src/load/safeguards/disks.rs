@@ -1,11 +1,12 @@
 //! The part `disks`: members × free disk space × data. Sizes are in MiB.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
 use api::etcdserverpb as pb;
 use futures_util::future::LocalBoxFuture;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::sleep;
 
 use super::GridCell;
 use super::outcome::SERVES;
@@ -25,14 +26,16 @@ const LAYOUTS: [(&str, Layout); 5] = [
     ("three", Layout::Three),
     ("sole", Layout::Sole),
 ];
-const VALUE_BYTES: usize = 32 << 10;
-const VALUES_PER_MIB: u64 = (1 << 20) / VALUE_BYTES as u64;
+const VALUES_PER_MIB: u32 = 32;
+const VALUE_BYTES: usize = (1 << 20) / VALUES_PER_MIB as usize;
 /// What another program writes in the time [`NOTICE`].
 const FILL_STEP: u64 = 64;
 /// The time for a member to notice its free space.
 const NOTICE: Duration = Duration::from_millis(1500);
 /// The MiB per second of steady rewrites. All products get the same rate, unless they are slower.
 const STEADY_RATE: u32 = 60;
+/// A rate that limits nothing.
+const FULL_RATE: u32 = u32::MAX;
 
 /// The members, and which of their disks are tight.
 #[derive(Debug, Clone, Copy)]
@@ -81,7 +84,7 @@ impl GridCell for DiskCell {
                 trial.stop(follower).await?;
             }
             for mib in 0..self.data {
-                retry("write the data", async || write_mib(leader, mib).await).await?;
+                retry("write the data", async || write(leader, mib..mib + 1, FULL_RATE).await).await?;
             }
             let tight = match layout {
                 Layout::Sole => vec![leader],
@@ -149,13 +152,12 @@ impl GridCell for RewriteCell {
             trial.found(1).await?;
             let mut has_succeeded = true;
             for pass in 0..=5 {
-                has_succeeded =
-                    has_succeeded && self.rewrite(Duration::from_secs(1) / STEADY_RATE).await.is_ok();
+                has_succeeded = has_succeeded && self.rewrite(STEADY_RATE).await.is_ok();
                 trial.record(&format!("{SERVES}pass-{pass}"), has_succeeded)?;
             }
             trial.observe("rewritten").await?;
             for _ in 0..=5 {
-                if self.rewrite(Duration::ZERO).await.is_err() {
+                if self.rewrite(FULL_RATE).await.is_err() {
                     trial.note("a failed request ends the burst")?;
                     break;
                 }
@@ -167,26 +169,23 @@ impl GridCell for RewriteCell {
 }
 
 impl RewriteCell {
-    /// One MiB is due in each `interval`. A delay is not made up.
-    async fn rewrite(&self, interval: Duration) -> Result<()> {
-        let mut due = Instant::now();
-        for mib in 0..self.data {
-            sleep_until(due).await;
-            write_mib(0, mib).await?;
-            due = (due + interval).max(Instant::now());
-        }
+    /// Writes all data at this rate in MiB per second, and compacts the old values.
+    async fn rewrite(&self, rate: u32) -> Result<()> {
+        write(0, 0..self.data, rate).await?;
         let revision = status(0).await?.header.context("a status without a header")?.revision;
         call(0, COMPACT, &pb::CompactionRequest { revision, physical: true }).await.map(drop)
     }
 }
 
-/// Puts the MiB with this number. Its values do not compress.
-async fn write_mib(host: u8, mib: u64) -> Result<()> {
-    let load = Numbered::new(0, |number, out: &mut Vec<u8>| {
-        let number = mib * VALUES_PER_MIB + number;
+/// Puts the MiBs with these numbers, at this rate in MiB per second. Their values do not compress.
+async fn write(host: u8, mibs: Range<u64>, rate: u32) -> Result<()> {
+    let [first, end] = [mibs.start, mibs.end].map(|mib| mib * u64::from(VALUES_PER_MIB));
+    let load = Numbered::new(first, |number, out: &mut Vec<u8>| {
         frame(&messages::put(messages::hot_key(number), messages::value_of(number, VALUE_BYTES)), out);
     });
-    let shape = Shape { path: PUT, in_flight: 16, until: Until::Requests(VALUES_PER_MIB) };
+    let shape = Shape { path: PUT, in_flight: 16, until: Until::Requests(end - first) };
     let target = Target::plain(client_address(host));
-    closed_loop::run_over(&[target], 1, shape, &load.into()).await.map(drop)
+    closed_loop::run_over(&[target], 1, shape, &load.at_rate(rate.saturating_mul(VALUES_PER_MIB)).into())
+        .await
+        .map(drop)
 }

@@ -219,34 +219,34 @@ mod tests {
     #[test]
     fn an_import_from_a_higher_folder_is_found() {
         let files = [
-            ("net.rs", ""),
-            ("net/serve.rs", "use crate::{error::Error, http::{self, answer}};\n"),
+            ("transport.rs", ""),
+            ("transport/serve.rs", "use crate::{error::Error, http::{self, answer}};\n"),
             ("http.rs", ""),
         ];
         let found = violations(&files);
-        assert!(found.len() == 1 && found[0].contains("http is above net"), "{found:?}");
-        let files = [("net.rs", ""), ("http.rs", "fn a() { crate::net::b(); }\n")];
+        assert!(found.len() == 1 && found[0].contains("http is above transport"), "{found:?}");
+        let files = [("transport.rs", ""), ("http.rs", "fn a() { crate::transport::b(); }\n")];
         assert_eq!(violations(&files), Vec::<String>::new());
     }
 
     #[test]
     fn tests_and_comments_may_name_any_folder() {
         let text = "// crate::http\nfn a() {}\n\n#[cfg(test)]\nmod tests {\n    use crate::http::b;\n}\n";
-        assert_eq!(violations(&[("net.rs", text), ("http.rs", "")]), Vec::<String>::new());
+        assert_eq!(violations(&[("transport.rs", text), ("http.rs", "")]), Vec::<String>::new());
     }
 
     #[test]
     fn a_circle_is_found_unless_it_is_a_module_with_its_children() {
         let family = [
-            ("state.rs", "use crate::state::a::A;\n"),
-            ("state/a.rs", "use super::b::B;\n"),
-            ("state/b.rs", "use super::State;\n"),
+            ("member.rs", "use crate::member::a::A;\n"),
+            ("member/a.rs", "use super::b::B;\n"),
+            ("member/b.rs", "use super::State;\n"),
         ];
         assert_eq!(violations(&family), Vec::<String>::new());
         let strangers =
-            [("state/a/x.rs", "use crate::state::b::B;\n"), ("state/b.rs", "use super::a::x::X;\n")];
+            [("member/a/x.rs", "use crate::member::b::B;\n"), ("member/b.rs", "use super::a::x::X;\n")];
         let found = violations(&strangers);
-        assert!(found.len() == 1 && found[0].contains("state::a::x, state::b"), "{found:?}");
+        assert!(found.len() == 1 && found[0].contains("member::a::x, member::b"), "{found:?}");
     }
 
     #[test]

@@ -15,12 +15,23 @@ use http::request::Parts;
 use state::{Command, Permit};
 
 use super::audit::AuditOrigin;
-use super::methods::Needs;
 use super::{GrpcServer, ReadScope};
 use crate::admission::{ConnectionId, Prepaid, Share};
 use crate::grpc::{Failure, deadline, header};
 use crate::member::access_sampler::ClientName;
 use crate::watch_hub::WatchUser;
+
+/// What a caller needs while authentication is enabled.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Needs {
+    Nothing,
+    /// The handler checks the permissions for the keys or names in the request.
+    Request,
+    /// Any valid user.
+    User,
+    /// The role root.
+    Root,
+}
 
 /// The credentials and the deadline of a call.
 #[derive(Clone)]

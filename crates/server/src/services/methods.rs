@@ -7,7 +7,7 @@ use api::internal::auth_change::Change;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 
-use super::caller::Caller;
+use super::caller::{Caller, Needs};
 use super::store::{activity, builds, member_survey, prefix_quotas, space, standby, top, usage};
 use super::{
     GrpcServer, auth, cluster, decode, election, health, kv, lease, lock, maintenance, range_stream,
@@ -25,18 +25,6 @@ pub(super) struct ServedMethod {
     /// Whether the handler of a unary method reserves memory for a large response.
     reserves: bool,
     pub(super) handler: Handler,
-}
-
-/// What a caller needs while authentication is enabled.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Needs {
-    Nothing,
-    /// The handler checks the permissions for the keys or names in the request.
-    Request,
-    /// Any valid user.
-    User,
-    /// The role root.
-    Root,
 }
 
 /// What the audit log records of a method, besides its refusals.

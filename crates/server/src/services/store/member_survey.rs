@@ -16,8 +16,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use super::space;
 use crate::grpc::{Failure, Framed};
 use crate::maintenance::member_reports::{self, TIMEOUT};
-use crate::services::caller::Caller;
-use crate::services::methods::Needs;
+use crate::services::caller::{Caller, Needs};
 use crate::services::{GrpcServer, ReadScope, decode, encode};
 
 const POLL: Duration = Duration::from_millis(100);

@@ -145,7 +145,7 @@ impl Parsed {
             let flag = flags
                 .iter()
                 .find(|flag| flag.short == Some(letter))
-                .ok_or_else(|| format!("unknown shorthand flag: {} in -{arg}", go::quote_char(letter)))?;
+                .ok_or_else(|| unknown_shorthand(letter, arg, letters.as_str()))?;
             let after = letters.as_str();
             if let Some(value) = after.strip_prefix('=') {
                 return self.set(flag, value.to_owned());
@@ -217,6 +217,14 @@ impl Parsed {
         self.get(name).and_then(|value| go::parse_flag_uint(value).ok()).unwrap_or(0)
     }
 }
+/// pflag's message, without the text after the letter. Other tools take a password there, as in `-pSECRET`.
+fn unknown_shorthand(letter: char, arg: &str, after: &str) -> String {
+    let is_harmless = after.is_empty() || arg.parse::<f64>().is_ok();
+    let (before, after) =
+        (&arg[..arg.len() - after.len()], if is_harmless { after } else { crate::secrets::HIDDEN });
+    format!("unknown shorthand flag: {} in -{before}{after}", go::quote_char(letter))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -280,6 +288,10 @@ mod tests {
             ("--bad=1", "unknown flag: --bad"),
             ("k -1", "unknown shorthand flag: '1' in -1"),
             ("-ix", "unknown shorthand flag: 'x' in -ix"),
+            ("k -12.5", "unknown shorthand flag: '1' in -12.5"),
+            // Regression: the password was quoted.
+            ("-uroot:secret", "unknown shorthand flag: 'u' in -u<hidden>"),
+            ("-i1secret", "unknown shorthand flag: '1' in -i1<hidden>"),
             ("--rev", "flag needs an argument: --rev"),
             ("-w", "flag needs an argument: 'w' in -w"),
             ("--=x", "bad flag syntax: --=x"),

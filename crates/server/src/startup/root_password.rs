@@ -58,7 +58,9 @@ impl RootPassword {
 
     fn read(&self) -> Result<String> {
         let name = self.file.display().to_string();
-        let bytes = std::fs::read(&self.file).map_err(Error::io(format!("read {name}")))?;
+        // Until it has named a file, the text may be the password itself.
+        let bytes = std::fs::read(&self.file)
+            .map_err(Error::io("read the file that --auth-root-password-file names"))?;
         let file = PasswordFile::new(&name, &bytes).map_err(Error::Config)?;
         if let Some(warning) = file.warning {
             tracing::warn!("{warning}");

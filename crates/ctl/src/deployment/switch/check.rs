@@ -116,6 +116,9 @@ impl Report {
     }
 }
 
+/// With this variable, the JSON has the unit's command. Only the switch sets it, because the flags may include a password.
+pub(super) const WITH_COMMAND: &str = "ETCD_RS_REPORT_COMMAND";
+
 pub(crate) async fn run(invocation: Invocation) -> Outcome {
     let directory = match invocation.args() {
         [] => None,
@@ -125,20 +128,25 @@ pub(crate) async fn run(invocation: Invocation) -> Outcome {
     };
     let (session, parsed) = invocation.session()?;
     let is_json = session.format() == Format::Json;
-    let json = |text: serde_json::Result<String>| say(text.map_err(Failure::error)?);
     // This locks the directory, which would disturb a member that is starting. So it needs a flag of its own.
     if parsed.on("whole-log") {
         let directory = directory.ok_or_else(|| Failure::bad_args("--whole-log needs a data directory"))?;
         let end = Box::pin(log::read(&directory, parsed.get("wal-dir").map(Path::new))).await?;
         let text = format!("The log ends with entry {} of term {}.", end.index, end.term);
-        return if is_json { json(serde_json::to_string(&end)) } else { say(text) };
+        return say(if is_json { serde_json::to_string(&end).map_err(Failure::error)? } else { text });
     }
     let process = MemberProcess::find(directory.as_deref())?.ok_or_else(|| {
         Failure::error("no etcd runs here, or only root can see it. If a switch was interrupted, repeat it")
     })?;
     let report = Box::pin(examine(&process, &parsed)).await?;
     if is_json {
-        json(serde_json::to_string(&report))?;
+        let mut report = serde_json::to_value(&report).map_err(Failure::error)?;
+        if std::env::var_os(WITH_COMMAND).is_none()
+            && let Some(serde_json::Value::Object(unit)) = report.pointer_mut("/member/unit")
+        {
+            unit.remove("command");
+        }
+        say(report.to_string())?;
     } else {
         report.findings.iter().try_for_each(|finding| say(finding.lines()))?;
         say(summary(&report))?;

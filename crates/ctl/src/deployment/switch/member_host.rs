@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::thread;
 
-use super::check::{LogFacts, MemberFacts, Report, UnitFacts};
+use super::check::{LogFacts, MemberFacts, Report, UnitFacts, WITH_COMMAND};
 use super::record::{RECORD_FILE, Store, SwitchRecord};
 use crate::deployment::hosts::{ETC, Host, Waits, report, shell_word};
 use crate::failure::{Failure, Outcome};
@@ -54,7 +54,7 @@ pub(super) fn check(
     let words: String = words.flat_map(|word| [" ".to_owned(), shell_word(&word)]).collect();
     let response = host.try_run(&format!(
         "etcd-rs-utl switch-to-etcd --help >/dev/null 2>&1 || {{ echo 'install this release of etcd-rs first' >&2; exit 1; }}
-        etcd-rs-utl migrate-from-etcd --check --write-out=json{words}"
+        {WITH_COMMAND}=1 etcd-rs-utl migrate-from-etcd --check --write-out=json{words}"
     ))?;
     Ok(serde_json::from_str(&response.stdout)
         .map_err(|_| response.stderr.trim().trim_start_matches("Error: ").to_owned()))

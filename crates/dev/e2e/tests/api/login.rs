@@ -122,6 +122,24 @@ mod streams {
     }
 }
 
+/// Regression: the log and the error quoted the password as a path.
+#[test]
+fn a_password_in_the_place_of_its_file_is_not_logged() {
+    e2e::run_alone(async {
+        let dir = tempfile::tempdir().unwrap();
+        let any = "http://127.0.0.1:0";
+        let mut server = std::process::Command::new(&e2e::programs().server);
+        server.args(
+            ["listen-client-urls", "advertise-client-urls", "listen-peer-urls"]
+                .map(|it| format!("--{it}={any}")),
+        );
+        let output = server.env("ETCD_AUTH_ROOT_PASSWORD_FILE", "m4rk3r").current_dir(&dir).output().unwrap();
+        let log = String::from_utf8_lossy(&output.stderr);
+        assert!(!output.status.success() && log.contains("that --auth-root-password-file names"), "{log}");
+        assert!(!log.contains("m4rk3r"), "{log}");
+    });
+}
+
 /// Regression: a line of blanks became a part of root's password without a message.
 #[test]
 fn a_password_file_with_a_second_line_causes_a_warning_and_still_logs_in() {

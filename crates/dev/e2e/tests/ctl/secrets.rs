@@ -58,6 +58,7 @@ fn the_client_shows_no_secret() {
         }
         assert!(!ctl("get a", &[("ETCDCTL_CERT", KEY), ("ETCDCTL_KEY", KEY)]));
         assert!(!ctl("get a --user=root", &[root]));
+        assert!(!ctl("get a -uroot:m4rk3r", &[]) && !ctl("auth enable --root-password-file=m4rk3r", &[]));
 
         let v2 = ("ETCDCTL_API", "2");
         assert!(ctl("--help", &[v2, ("ETCDCTL_USERNAME", "root:m4rk3r"), ("ETCDCTL_KEY_FILE", KEY)]));

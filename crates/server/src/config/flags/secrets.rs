@@ -31,7 +31,8 @@ pub(super) fn shown(flag: &str, value: &str) -> String {
             _ => HIDDEN.to_owned(),
         };
     }
-    if is_secret(flag) || check(flag, value).is_err() {
+    let may_be_password = flag.ends_with("-password-file") && !std::path::Path::new(value).exists();
+    if is_secret(flag) || may_be_password || check(flag, value).is_err() {
         return HIDDEN.to_owned();
     }
     let value = url::replace_credentials(value, &format!("{HIDDEN}@"));

@@ -175,7 +175,8 @@ fn shown(bytes: &[u8], style: Style) -> Vec<u8> {
     if !style.hex {
         return bytes.to_vec();
     }
-    bytes.iter().flat_map(|byte| format!("\\x{byte:02x}").into_bytes()).collect()
+    let digit = |half: u8| b"0123456789abcdef"[usize::from(half)];
+    bytes.iter().flat_map(|byte| [b'\\', b'x', digit(byte >> 4), digit(byte & 15)]).collect()
 }
 
 fn txn(out: &mut Vec<u8>, response: &TxnResponse, style: Style) {

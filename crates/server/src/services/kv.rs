@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use api::etcdserverpb::RequestOp;
+use api::etcdserverpb::compare::CompareTarget;
 use api::etcdserverpb::request_op::Request as Op;
 use api::etcdserverpb::{
     CompactionRequest, CompactionResponse, DeleteRangeRequest, PutRequest, RangeRequest, TxnRequest,
@@ -359,15 +360,29 @@ async fn read_txn(
     server.member.counters.txns.add(1);
     let asks_nothing = *request == TxnRequest::default();
     let reader = server.member.reader.clone();
-    // Any of its ranges may be large. Such transactions are rare, so this does not distinguish.
+    // As for a range, a switch of threads would cost more than a small read.
+    let is_small = bytes < SMALL_BYTES && reads_only_current_keys(&request);
     let evaluate = move || (state::evaluate(&reader, &request, OVERTAKEN_MAX), share);
-    let (evaluated, share) = server.admission.run(caller.connection, bytes, evaluate).await?;
+    let (evaluated, share) =
+        if is_small { evaluate() } else { server.admission.run(caller.connection, bytes, evaluate).await? };
     let answer = evaluated?;
     // An empty transaction needs no authentication.
     if !asks_nothing {
         right.recheck(&server.member.users.rules())?;
     }
     Ok((answer, share))
+}
+
+/// Whether the weight of a transaction shows all its work. An old revision may need a scan of the disk, and the weight
+/// does not add up the comparisons of ranges and values.
+fn reads_only_current_keys(request: &TxnRequest) -> bool {
+    let is_current =
+        |op: &RequestOp| matches!(&op.request, Some(Op::RequestRange(range)) if range.revision <= 0);
+    request
+        .compare
+        .iter()
+        .all(|compare| compare.range_end.is_empty() && compare.target() != CompareTarget::Value)
+        && request.success.iter().chain(&request.failure).all(is_current)
 }
 
 pub(super) async fn compact(server: &Arc<GrpcServer>, caller: &Caller, raw: &Bytes) -> Framed {

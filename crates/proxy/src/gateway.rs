@@ -7,6 +7,8 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 use std::{fmt, io};
 
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::tcp::{ReadHalf, WriteHalf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 
@@ -74,8 +76,22 @@ async fn serve(listener: TcpListener, members: Arc<Endpoints>) {
 /// Forwards a connection until both sides have closed it, or one is broken.
 async fn forward(mut client: TcpStream, members: Arc<Endpoints>) {
     let Some(mut member) = members.connect().await else { return };
-    if let Err(error) = tokio::io::copy_bidirectional(&mut client, &mut member).await {
+    let ((from_client, to_client), (from_member, to_member)) = (client.split(), member.split());
+    if let Err(error) = tokio::try_join!(copy(from_client, to_member), copy(from_member, to_client)) {
         tracing::debug!(%error, "connection broke");
+    }
+}
+
+/// Copies one direction until it ends. Unlike tokio's `copy`, it has its large buffer only while data flows.
+async fn copy(mut from: ReadHalf<'_>, mut to: WriteHalf<'_>) -> io::Result<()> {
+    const BUFFER_BYTES: usize = 64 * 1024;
+    loop {
+        from.readable().await?;
+        let mut buffer = Vec::with_capacity(BUFFER_BYTES);
+        if from.read_buf(&mut buffer).await? == 0 {
+            return to.shutdown().await;
+        }
+        to.write_all(&buffer).await?;
     }
 }
 

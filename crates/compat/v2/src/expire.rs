@@ -14,7 +14,7 @@ use crate::error::Refusal;
 use crate::member::Member;
 use crate::node::{Action, Change, Stored};
 use crate::path::{NodePath, Place, keys, place};
-use crate::view::{Consistency, RANGE, View, page};
+use crate::view::{Consistency, PAGE_KEYS, RANGE, View, page};
 use crate::write::{commit, delete, put, unchanged};
 
 /// The pause after the member has refused a call.
@@ -51,7 +51,8 @@ async fn leaseless<M: Member>(member: &M) -> Result<Vec<NodePath>, Refusal> {
     let mut leases = BTreeMap::new();
     let (mut key, range_end) = keys();
     loop {
-        let range = RangeRequest { serializable: true, ..page(member, (key, range_end.clone()), 0) };
+        let range =
+            RangeRequest { serializable: true, ..page(member, (key, range_end.clone()), 0, PAGE_KEYS) };
         let answer: RangeResponse = member.call(RANGE, range).await?;
         for kv in &answer.kvs {
             match place(&kv.key) {

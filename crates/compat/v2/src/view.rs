@@ -16,7 +16,10 @@ use crate::request::{KeyRequest, Operation};
 pub(crate) const RANGE: &str = "/etcdserverpb.KV/Range";
 
 /// The number of keys that are read at once.
-const PAGE_KEYS: i64 = 1000;
+pub(crate) const PAGE_KEYS: i64 = 1000;
+/// A listing without descendants reads this many keys for each child on its last page. It skips the rest of a subdirectory
+/// only at the end of a page, so pages grow only while they have children.
+const KEYS_PER_CHILD: i64 = 16;
 /// The size of the keys and values that are read at once, unless one value is larger.
 const PAGE_BYTES: usize = 256 * 1024;
 
@@ -120,8 +123,8 @@ pub(crate) fn get(key: Bytes) -> RangeRequest {
 }
 
 /// The request for the first keys of a range at a revision; 0 for the current one.
-pub(crate) fn page(member: &impl Keyspace, range: Range, revision: i64) -> RangeRequest {
-    let mut page = RangeRequest { limit: PAGE_KEYS, revision, ..request(range) };
+pub(crate) fn page(member: &impl Keyspace, range: Range, revision: i64, keys: i64) -> RangeRequest {
+    let mut page = RangeRequest { limit: keys.min(PAGE_KEYS), revision, ..request(range) };
     while page.limit > 1 && member.weigh(&page) > PAGE_BYTES {
         page.limit /= 2;
     }
@@ -196,7 +199,9 @@ async fn find<M: Keyspace>(
     consistency: Consistency,
 ) -> Result<(i64, Lookup), Refusal> {
     let (path, now) = (&wanted.path, now());
-    let first = page(member, path.subtree(), 0);
+    let keys_after =
+        |children: i64| if wanted.recursive { PAGE_KEYS } else { KEYS_PER_CHILD * children.max(1) };
+    let first = page(member, path.subtree(), 0, keys_after(4));
     let mut refused = None;
     let (revision, answers) = match read(member, vec![first.clone(), get(path.file())], consistency).await {
         // The permission for a directory does not include a file of that name.
@@ -223,7 +228,9 @@ async fn find<M: Keyspace>(
     };
     let mut listing = Listing::new(path.clone(), &directory);
     loop {
+        let mut children = 0;
         for stored in answer.kvs.iter().filter_map(|kv| child(path, kv, wanted.recursive)) {
+            children += 1;
             let node = stored.view(now);
             listing.push(stored.path, &node);
         }
@@ -238,8 +245,12 @@ async fn find<M: Keyspace>(
         drop(answer);
         // A call may be answered without waiting, and the thread has other clients.
         tokio::task::yield_now().await;
-        answer =
-            member.call(RANGE, RangeRequest { serializable: true, ..page(member, rest, revision) }).await?;
+        answer = member
+            .call(
+                RANGE,
+                RangeRequest { serializable: true, ..page(member, rest, revision, keys_after(children)) },
+            )
+            .await?;
     }
 }
 

@@ -14,8 +14,9 @@ use std::time::Duration;
 
 use api::etcdserverpb::SnapshotResponse;
 use backend::Backend;
-use bytes::Bytes;
+use bytes::BytesMut;
 use host::Host;
+use prost::Message as _;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
@@ -29,6 +30,8 @@ use crate::member::MemberState;
 
 /// The size of a piece.
 const PIECE_BYTES: usize = 32 << 10;
+/// The thread hands its pieces over in batches of this size, because each hand-over wakes it.
+const BATCH_BYTES: usize = 8 * PIECE_BYTES;
 /// The progress is logged after this many bytes.
 const REPORT_BYTES: u64 = 1 << 30;
 /// How long a client may read nothing while others wait.
@@ -108,7 +111,7 @@ fn send(backend: &dyn Backend, client: &Client) -> crate::Result<()> {
     datadir::write_snapshot_with_hash(&*view, |length| {
         total_bytes = length;
         tracing::info!(total_bytes, "sending database snapshot to client");
-        Ok(SnapshotPieces { piece: Vec::with_capacity(PIECE_BYTES), remaining: length, client })
+        Ok(SnapshotPieces { piece: BytesMut::new(), batch: Vec::new(), remaining: length, client })
     })?;
     tracing::info!(total_bytes, "successfully sent database snapshot to client");
     Ok(())
@@ -116,36 +119,43 @@ fn send(backend: &dyn Backend, client: &Client) -> crate::Result<()> {
 
 /// Splits the file into pieces and sends them. As in etcd, the hash has a piece of its own.
 struct SnapshotPieces<'a> {
-    piece: Vec<u8>,
+    piece: BytesMut,
+    /// The framed pieces that are not handed over yet.
+    batch: Vec<u8>,
     /// The number of bytes before the hash that are not sent yet.
     remaining: u64,
     client: &'a Client,
 }
 
 impl SnapshotPieces<'_> {
-    fn send(&mut self) -> io::Result<()> {
+    fn end_piece(&mut self) {
         if self.piece.is_empty() {
-            return Ok(());
+            return;
         }
-        let piece = std::mem::replace(&mut self.piece, Vec::with_capacity(PIECE_BYTES));
-        let remaining_bytes = self.remaining.saturating_sub(piece.len() as u64);
+        let blob = self.piece.split().freeze();
+        let remaining_bytes = self.remaining.saturating_sub(blob.len() as u64);
         if remaining_bytes / REPORT_BYTES < self.remaining / REPORT_BYTES {
             tracing::info!(remaining_bytes, "a client is receiving its snapshot");
         }
         self.remaining = remaining_bytes;
-        self.answer(piece.into())
+        let version = datadir::STORAGE_VERSION.to_owned();
+        let response = SnapshotResponse { header: None, remaining_bytes, blob, version };
+        if self.batch.is_empty() {
+            self.batch.reserve(BATCH_BYTES + PIECE_BYTES);
+        }
+        self.batch.extend(frame::prefix(response.encoded_len()));
+        response.encode(&mut self.batch).expect("a vector grows as needed");
     }
 
-    fn answer(&self, blob: Bytes) -> io::Result<()> {
-        let response = SnapshotResponse {
-            header: None,
-            remaining_bytes: self.remaining,
-            blob,
-            version: datadir::STORAGE_VERSION.to_owned(),
-        };
-        let room =
-            self.client.sender.try_reserve().or_else(|_| Handle::current().block_on(self.client.room()))?;
-        room.send(Ok(frame::message(&response)));
+    fn send(&mut self) -> io::Result<()> {
+        if !self.batch.is_empty() {
+            let room = self
+                .client
+                .sender
+                .try_reserve()
+                .or_else(|_| Handle::current().block_on(self.client.room()))?;
+            room.send(Ok(std::mem::take(&mut self.batch).into()));
+        }
         Ok(())
     }
 }
@@ -159,12 +169,16 @@ impl Write for SnapshotPieces<'_> {
         let taken = bytes.len().min(length - self.piece.len());
         self.piece.extend_from_slice(&bytes[..taken]);
         if self.piece.len() == length {
+            self.end_piece();
+        }
+        if self.batch.len() >= BATCH_BYTES {
             self.send()?;
         }
         Ok(taken)
     }
 
     fn flush(&mut self) -> io::Result<()> {
+        self.end_piece();
         self.send()
     }
 }
@@ -185,7 +199,7 @@ mod tests {
         let parts = parts(1, &Arc::default());
         let mut store = parts.machine.into_store();
         let mut txn = store.write();
-        txn.put("k".into(), vec![0; 32 * PIECE_BYTES].into(), LeaseId::NONE).unwrap();
+        txn.put("k".into(), vec![0; 8 * BATCH_BYTES].into(), LeaseId::NONE).unwrap();
         txn.commit().unwrap();
         parts.member
     }

@@ -28,7 +28,8 @@ use rocksdb::checkpoint::Checkpoint;
 use rocksdb::inspect::{self, Fault};
 use rocksdb::{
     BottommostLevelCompaction, ColumnFamily, CompactOptions, DB, DBPinnableSlice, DBRawIterator,
-    FlushOptions, ReadOptions, ReadTier, SnapshotWithThreadMode, WriteBatch, WriteOptions, properties,
+    FlushOptions, LiveFile, ReadOptions, ReadTier, SnapshotWithThreadMode, WriteBatch, WriteOptions,
+    properties,
 };
 
 use crate::error::BACKGROUND_ERRORS;
@@ -404,18 +405,12 @@ impl Backend for DiskBackend {
     /// compactions can run in between. The rate limiter of the [`Options`] limits the write rate.
     fn compact(&self, table: Table) -> Result<()> {
         self.flush()?;
-        let files = self.db.live_files().map_err(|error| self.reading(error))?;
-        let mut spans: Vec<(Vec<u8>, Vec<u8>)> = files
-            .into_iter()
-            .filter(|file| file.column_family_name == table.name())
-            .filter_map(|file| Some((file.start_key?, file.end_key?)))
-            .collect();
-        spans.sort();
+        let last = self.files_of(table)?.into_iter().filter_map(|file| file.end_key).max();
         let mut done: Option<Vec<u8>> = None;
-        for (start, end) in spans {
-            if done.as_ref().is_some_and(|done| *done >= end) {
-                continue;
-            }
+        // A step replaces more files than its own, so the next one is chosen from a new list.
+        while done < last
+            && let Some((start, end)) = next_span(table, self.files_of(table)?, done.as_deref())
+        {
             let from = done.filter(|done| *done > start).unwrap_or(start);
             self.compact_between(table, &from, &end)?;
             done = Some(end);
@@ -452,6 +447,28 @@ impl Backend for DiskBackend {
     fn install(&self, dir: &Path) -> Result<Arc<dyn Backend>> {
         Ok(Arc::new(self.install_stepwise(dir, &mut |_| ())?))
     }
+}
+
+/// The keys of the first file that ends after `done` and may have garbage. The large tables never overwrite a record, so
+/// their garbage is in files that have tombstones or overlap with another file.
+fn next_span(table: Table, files: Vec<LiveFile>, done: Option<&[u8]>) -> Option<(Vec<u8>, Vec<u8>)> {
+    let may_overwrite = !options::LARGE_TABLES.contains(&table);
+    // RocksDB loads the counts of only 20 files at a time. The others show no entry.
+    let span = |file: LiveFile| {
+        Some((
+            file.start_key?,
+            file.end_key?,
+            may_overwrite || file.num_deletions > 0 || file.num_entries == 0,
+        ))
+    };
+    let mut spans: Vec<_> = files.into_iter().filter_map(span).collect();
+    spans.sort();
+    let mut highest = None;
+    spans.iter().enumerate().find_map(|(at, (start, end, has_garbage))| {
+        let overlaps = highest >= Some(start) || spans.get(at + 1).is_some_and(|next| next.0 <= *end);
+        highest = highest.max(Some(end));
+        (Some(&end[..]) > done && (*has_garbage || overlaps)).then(|| (start.clone(), end.clone()))
+    })
 }
 
 fn has_database(dir: &Path) -> Result<bool> {

@@ -178,6 +178,11 @@ fn compaction_frees_disk_space() {
     let after = backend.size().unwrap().total_bytes;
     assert!(after * 4 < before, "{before} bytes became {after}");
     assert!(backend.get(Table::Rev, &1950u32.to_be_bytes()).unwrap().is_some());
+
+    let names = || Vec::from_iter(backend.files_of(Table::Rev).unwrap().into_iter().map(|file| file.name));
+    let clean = names();
+    backend.compact(Table::Rev).unwrap();
+    assert_eq!(names(), clean, "a file without garbage is not rewritten");
 }
 
 #[test]

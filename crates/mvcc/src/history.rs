@@ -9,6 +9,7 @@ use crate::commit::{Change, ChangeKind, Changes};
 use crate::key_value::{self, KeyValue};
 use crate::options::Span;
 use crate::record::Record;
+use crate::value_cache::LiveRead;
 use crate::view::Shared;
 use crate::{Error, KeyMeta, RangeOptions, Result, Revision, compaction, index_entry};
 
@@ -46,13 +47,13 @@ pub(crate) type Past = (Bytes, KeyMeta);
 
 impl Shared {
     /// Returns the messages of these changes, in the same order; `None` for records that no longer exist.
-    /// See [`cached`](Self::cached) for `live_at`.
+    /// See [`cached`](Self::cached) for `live`.
     pub(crate) fn messages(
         &self,
         revisions: &[Revision],
-        live_at: Option<i64>,
+        live: Option<LiveRead>,
     ) -> Result<Vec<Option<Bytes>>> {
-        self.cached(revisions, live_at, |missing| self.load(missing))
+        self.cached(revisions, live, |missing| self.load(missing))
     }
 
     pub(crate) fn message_in_memory(&self, revision: Revision) -> Option<Bytes> {

@@ -11,6 +11,7 @@ use bytes::Bytes;
 
 use crate::range::{self, Entry, Messages};
 use crate::read::asked_revision;
+use crate::value_cache::LiveRead;
 use crate::view::{Shared, View};
 use crate::{
     Error, Order, RangeOptions, ReadTxn, Reader, Result, Revision, Target, history, key_value, options,
@@ -31,7 +32,7 @@ pub struct List<'a> {
 /// Loads the values of the keys that were live at a revision.
 struct Values<'a> {
     shared: &'a Shared,
-    revision: i64,
+    read: LiveRead,
     snapshot: Box<dyn ReadTx + 'a>,
 }
 
@@ -63,7 +64,11 @@ impl Reader {
 impl Shared {
     fn list(&self, view: &View, options: &RangeOptions) -> Result<List<'_>> {
         let revision = asked_revision(options.revision, view.revision, self)?;
-        let values = Values { shared: self, revision, snapshot: self.backend.read()? };
+        let values = Values {
+            shared: self,
+            read: self.live_read(&view.tree, options, revision),
+            snapshot: self.backend.read()?,
+        };
         // A compaction is published before it deletes anything, so the snapshot has all records.
         self.check_compacted(revision)?;
         let list = match self.tree_at(view, revision) {
@@ -129,7 +134,7 @@ impl<'a> List<'a> {
 
 impl Messages for Values<'_> {
     fn messages(&self, revisions: &[Revision]) -> Result<Vec<Bytes>> {
-        let found = self.shared.cached(revisions, Some(self.revision), |missing| {
+        let found = self.shared.cached(revisions, Some(self.read), |missing| {
             history::messages(missing, |keys| self.snapshot.multi_get(Table::Rev, keys))
         })?;
         let present = |(kv, revision): (Option<Bytes>, &Revision)| {

@@ -12,6 +12,7 @@ use crate::range::{self, Messages};
 use crate::stream::RangeStream;
 use crate::sync::ArcSwap;
 use crate::tree::Tree;
+use crate::value_cache::LiveRead;
 use crate::view::{Shared, View};
 use crate::{CacheStats, Error, KeyMeta, KvHash, RangeOptions, RangeResult, Result, Revision, Target, Usage};
 
@@ -298,7 +299,7 @@ impl ReadTxn {
     /// corrupt.
     pub fn kv(&self, key: &[u8]) -> Result<Option<Bytes>> {
         let Some(meta) = self.lookup(key) else { return Ok(None) };
-        let committed = Committed { shared: &self.shared, revision: self.view.revision };
+        let committed = Committed { shared: &self.shared, read: LiveRead::of_key(self.view.revision) };
         Ok(committed.messages(&[meta.mod_revision])?.pop())
     }
 
@@ -321,7 +322,7 @@ impl ReadTxn {
 impl Shared {
     fn range(&self, view: &View, options: &RangeOptions) -> Result<RangeResult> {
         let revision = asked_revision(options.revision, view.revision, self)?;
-        let messages = Committed { shared: self, revision };
+        let messages = Committed { shared: self, read: self.live_read(&view.tree, options, revision) };
         let result = match self.tree_at(view, revision) {
             Some(tree) => range::in_tree(&tree, options, &messages)?,
             None => in_past(self, &view.tree, options, revision, &messages)?,
@@ -383,17 +384,17 @@ pub(crate) fn in_past(
     range::finish(found, keys, options, messages)
 }
 
-/// Loads messages from the backend, for a read at `revision`.
+/// Loads messages from the backend, for a read at one revision.
 pub(crate) struct Committed<'a> {
     pub(crate) shared: &'a Shared,
-    pub(crate) revision: i64,
+    pub(crate) read: LiveRead,
 }
 
 impl Messages for Committed<'_> {
     fn messages(&self, revisions: &[Revision]) -> Result<Vec<Bytes>> {
         let found =
-            self.shared.messages(revisions, Some(self.revision))?.into_iter().collect::<Option<Vec<Bytes>>>();
-        found.ok_or_else(|| missing(self.shared, self.revision))
+            self.shared.messages(revisions, Some(self.read))?.into_iter().collect::<Option<Vec<Bytes>>>();
+        found.ok_or_else(|| missing(self.shared, self.read.revision))
     }
 }
 

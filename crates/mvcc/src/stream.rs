@@ -12,6 +12,7 @@ use bytes::Bytes;
 use crate::options::count;
 use crate::range::{self, Entry};
 use crate::read::{Committed, ReadTxn, Reader, asked_revision};
+use crate::value_cache::LiveRead;
 use crate::{RangeOptions, Result, key_value};
 
 const FIRST_CHUNK_KEYS: usize = 10;
@@ -22,6 +23,7 @@ pub struct RangeStream {
     reader: Reader,
     /// The remaining request: it starts at the next key, at the stream's revision.
     options: RangeOptions,
+    read: LiveRead,
     /// The store's revision when the stream was opened.
     opened_at: i64,
     /// The number of keys in the whole range, if the index in memory had that revision; counting them on disk
@@ -65,10 +67,12 @@ impl RangeStream {
     pub(crate) fn open(reader: Reader, mut options: RangeOptions, chunk_bytes: usize) -> Result<Self> {
         let txn = reader.read();
         let opened_at = txn.revision();
-        options.revision = asked_revision(options.revision, opened_at, &txn.shared)?;
+        let revision = asked_revision(options.revision, opened_at, &txn.shared)?;
+        let read = txn.shared.live_read(&txn.view.tree, &options, revision);
+        options.revision = revision;
         let keys = txn.tree_at(options.revision).map(|tree| range::ranks(&tree, options.span()).len());
         let chunk_keys = FIRST_CHUNK_KEYS;
-        Ok(Self { reader, options, opened_at, keys, chunk_bytes, chunk_keys, sent: 0, ended: false })
+        Ok(Self { reader, options, read, opened_at, keys, chunk_bytes, chunk_keys, sent: 0, ended: false })
     }
 
     /// Returns the next chunk; after the [last](Chunk::last) one, empty chunks.
@@ -135,7 +139,7 @@ impl RangeStream {
         if self.options.keys_only {
             return Ok((range::only_keys(&entries), next));
         }
-        let messages = Committed { shared: &txn.shared, revision: self.options.revision };
+        let messages = Committed { shared: &txn.shared, read: self.read };
         Ok((range::fetch(&entries, &messages)?, next))
     }
 

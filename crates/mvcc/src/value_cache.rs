@@ -9,9 +9,10 @@
 //! A new key may never be read. So the cache takes only as many bytes of new keys as reads have missed.
 //!
 //! These rules may be limited to a share of the budget. The rest is then for the [hot set](hot_set), which takes what
-//! reads keep missing, and shrinks when they end.
+//! reads keep missing, and shrinks when they end. One list then adds only a [ration](ration) to the whole cache.
 
 mod hot_set;
+mod ration;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
@@ -21,9 +22,11 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use bytes::Bytes;
 
 use self::hot_set::{Heat, HotSet};
+use self::ration::Ration;
 use crate::sync::{Mutex, MutexGuard};
+use crate::tree::Tree;
 use crate::view::Shared;
-use crate::{Result, Revision};
+use crate::{RangeOptions, Result, Revision, range};
 
 /// Each shard has its own lock and an equal part of the budget. Tests fill fewer shards sooner.
 const SHARDS: usize = if cfg!(test) { 1 } else { 16 };
@@ -55,6 +58,21 @@ pub(crate) struct ValueCache {
     /// The share of the budget that is not for the hot set.
     cold_bytes_max: AtomicUsize,
     shards: [Mutex<Shard>; SHARDS],
+    ration: Mutex<Ration>,
+}
+
+/// A read of the values of keys that were live at a revision.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct LiveRead {
+    pub(crate) revision: i64,
+    /// Whether the read spends the ration.
+    is_list: bool,
+}
+
+impl LiveRead {
+    pub(crate) const fn of_key(revision: i64) -> Self {
+        Self { revision, is_list: false }
+    }
 }
 
 #[derive(Default)]
@@ -123,6 +141,7 @@ impl ValueCache {
             bytes_max: bytes_max.into(),
             cold_bytes_max: usize::MAX.into(),
             shards: std::array::from_fn(shard),
+            ration: Mutex::default(),
         }
     }
 
@@ -252,12 +271,23 @@ impl ValueCache {
 }
 
 impl Shared {
+    /// Begins the read of a range, or of one of its pages.
+    pub(crate) fn live_read(&self, tree: &Tree, options: &RangeOptions, revision: i64) -> LiveRead {
+        let is_list = !(options.range_end.is_empty() || options.count_only || options.keys_only)
+            && self.values.cold_bytes_max.load(Ordering::Relaxed) != usize::MAX
+            && range::ranks(tree, options.span()).len() >= ration::LIST_KEYS;
+        if is_list {
+            self.values.ration.lock().begin_page(options, revision);
+        }
+        LiveRead { revision, is_list }
+    }
+
     /// Returns the messages of these changes from the cache, and the others from `load`. It keeps those, if the caller
     /// knows a revision at which all were live.
     pub(crate) fn cached(
         &self,
         revisions: &[Revision],
-        live_at: Option<i64>,
+        live: Option<LiveRead>,
         load: impl FnOnce(&[Revision]) -> Result<Vec<Option<Bytes>>>,
     ) -> Result<Vec<Option<Bytes>>> {
         let cache = &self.values;
@@ -265,28 +295,35 @@ impl Shared {
             return load(revisions);
         }
         let mut found: Vec<_> =
-            revisions.iter().map(|revision| cache.get(*revision, live_at.is_some())).collect();
+            revisions.iter().map(|revision| cache.get(*revision, live.is_some())).collect();
         let missing = revisions.iter().zip(&found).filter(|(_, message)| message.is_none());
         let missing: Vec<_> = missing.map(|(revision, _)| *revision).collect();
         if missing.is_empty() {
             return Ok(found);
         }
         let (cold, hot) = cache.shard_budgets();
+        let is_list = live.is_some_and(|live| live.is_list);
+        let (mut added, allowed) = (0, if is_list { cache.ration.lock().bytes() } else { usize::MAX });
         let gaps = found.iter_mut().filter(|message| message.is_none());
         for ((gap, loaded), revision) in gaps.zip(load(&missing)?).zip(missing) {
-            if let (Some(message), Some(live_at)) = (&loaded, live_at) {
+            if let (Some(message), Some(live)) = (&loaded, live.filter(|_| added < allowed)) {
                 let mut shard = cache.shard(revision);
+                let before = shard.bytes + shard.hot.bytes;
                 shard.credit_bytes = shard.credit_bytes.saturating_add(cost(message));
                 // A compaction that is published later takes this lock later, and removes the message.
-                if live_at >= self.compact_revision() {
+                if live.revision >= self.compact_revision() {
                     if shard.bytes + cost(message) <= cold {
                         shard.insert(revision, message[..].into());
                     } else {
                         shard.hot.count_miss(revision, message, hot);
                     }
                 }
+                added += (shard.bytes + shard.hot.bytes).saturating_sub(before);
             }
             *gap = loaded;
+        }
+        if is_list {
+            cache.ration.lock().spend(added);
         }
         Ok(found)
     }
@@ -325,6 +362,39 @@ mod tests {
             reader.cache_stats().hits > before
         };
         keys.bytes().filter(is_hit).map(char::from).collect()
+    }
+
+    /// Regression: the third list of a large store copied all of it into memory.
+    #[test]
+    fn one_list_adds_one_ration_in_all_its_pages_and_a_repeated_list_gets_cached() {
+        const VALUE_BYTES: usize = ration::BYTES / 128;
+        let backend = Arc::new(MemBackend::new());
+        let mut store = Store::open(backend.clone()).unwrap();
+        let mut txn = store.write();
+        for key in 0..400_u16 {
+            txn.put(key.to_be_bytes().to_vec().into(), vec![0; VALUE_BYTES].into(), LeaseId::NONE).unwrap();
+        }
+        txn.commit().unwrap();
+        for first_revision in [0, 2] {
+            let reader = Store::open_with_cache(backend.clone(), 8 * ration::BYTES).unwrap().reader();
+            reader.limit_cold_values(ration::BYTES);
+            let list = || {
+                let before = reader.cache_stats();
+                for first in (0..400_u16).step_by(80) {
+                    let all = RangeOptions::new(first.to_be_bytes().to_vec(), vec![0]);
+                    let revision = if first == 0 { first_revision } else { 2 };
+                    assert_eq!(
+                        reader.range(&RangeOptions { limit: 80, revision, ..all }).unwrap().kvs.len(),
+                        80
+                    );
+                }
+                let after = reader.cache_stats();
+                assert!(after.bytes - before.bytes < ration::BYTES + 2 * VALUE_BYTES, "{before:?} {after:?}");
+                after.misses - before.misses
+            };
+            let misses = [(); 8].map(|()| list());
+            assert!(misses[0] == 400 && misses[7] == 0, "{misses:?}");
+        }
     }
 
     #[test]

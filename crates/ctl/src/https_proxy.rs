@@ -1,8 +1,7 @@
 //! Connects through the proxy in `HTTPS_PROXY`, unless `NO_PROXY` names the endpoint. As in etcdctl, that holds for
 //! endpoints with and without TLS, and never for this host.
 //!
-//! Version 0.1.1 ignored both variables, which a host may have only for the internet. So an endpoint that the proxy does
-//! not reach is also tried directly.
+//! A host may have that proxy only for the internet. So an endpoint that the proxy does not reach is also tried directly.
 
 use std::net::IpAddr;
 use std::pin::pin;

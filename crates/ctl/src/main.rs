@@ -23,7 +23,7 @@ fn main() -> ExitCode {
         if let Some(commit) = option_env!("ETCD_RS_GIT_SHA") {
             server::flags::set_commit(commit);
         }
-        allocator::release_free_memory_following(server::process_memory_limit);
+        allocator::release_free_memory(server::process_memory_limit);
         return server::main();
     }
     etcd_rs_ctl::main(Program::Ctl)

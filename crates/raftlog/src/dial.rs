@@ -135,8 +135,7 @@ pub trait RequestHandler: Send + Sync + 'static {
         Bytes::new()
     }
 
-    /// Checks the [`introduction`](Self::introduction) of member `from` before each of its calls. It is empty if
-    /// that member runs an older version.
+    /// Checks the [`introduction`](Self::introduction) of member `from` before each of its calls.
     ///
     /// # Errors
     ///

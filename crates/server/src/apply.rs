@@ -128,7 +128,7 @@ impl Applier {
         self.member.divide_memory(false);
         if outcome.bulk_deleted > 0 {
             counters.deletes.add(outcome.bulk_deleted);
-            // The files may have only some parts of the delete, which version 0.1.1 cannot open.
+            // The files may have only some parts of the delete, so a restart would have to repeat it.
             self.member.wants_flush.store(true, Ordering::Relaxed);
         }
         if observer.has_skipped.get() || outcome.bulk_deleted > 0 {

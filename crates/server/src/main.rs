@@ -3,6 +3,6 @@
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    allocator::release_free_memory_following(etcd_rs_server::process_memory_limit);
+    allocator::release_free_memory(etcd_rs_server::process_memory_limit);
     etcd_rs_server::main()
 }

@@ -1,9 +1,7 @@
 //! Quotas by prefix: how many keys with a prefix there may be, and how much space they may take.
 //!
-//! They are part of the replicated state, and every member checks a write when it applies it. A member that does
-//! not know them would apply a write that the others refuse. So a quota is only proposed if all members know
-//! quotas, and a state with quotas is marked as [`PREFIX_QUOTAS`], so that an older member refuses it. The same
-//! holds for limits of history and [`HISTORY_QUOTAS`].
+//! They are part of the replicated state, and every member checks a write when it applies it. A state with quotas
+//! is marked as [`PREFIX_QUOTAS`], and one with limits of history as [`HISTORY_QUOTAS`].
 
 use std::collections::BTreeMap;
 use std::ops::Bound;

@@ -14,7 +14,7 @@
 //!
 //! Damage at the end leaves no gap. So after each sync the receipt names the synced record, and a journal without that
 //! record is damaged. The receipt reaches the disk with the next sync at the latest, so it is never ahead, and at most one
-//! record behind. Version 0.1.1 neither reads nor writes it.
+//! record behind. A journal of 0.1.1 has no receipt.
 
 use backend::{Operation, Table, WriteTx};
 use bytes::{Buf as _, BufMut as _};

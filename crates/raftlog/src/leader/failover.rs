@@ -157,7 +157,7 @@ impl Failover {
         tokio::time::timeout(self.election_timeout / 2, is_refused).await.unwrap_or(false)
     }
 
-    /// Asks a voter whether it has lost the leader, too. A member of an older version does not know the call.
+    /// Asks a voter whether it has lost the leader, too.
     async fn ask(&self, voter: u64, leader: Vote) -> Option<LostLeaderResponse> {
         let request = LostLeaderRequest { leader: Some(VoteRecord::new(&leader)), last: self.last() };
         let answer = self.links.unary(voter, Purpose::Control, wire::LOST_LEADER, request);

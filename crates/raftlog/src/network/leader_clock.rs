@@ -49,7 +49,7 @@ impl LeaderClock {
         millis(self.started.elapsed()) + 1
     }
 
-    /// Records the time in a heartbeat from `leader`. It is 0 if the leader runs an older version.
+    /// Records the time in a heartbeat from `leader`. The time 0 is unknown.
     pub(crate) fn heard(&self, leader: u64, time: u64) {
         let heard = (time > 0).then(|| Heard { leader, time, at: Instant::now() });
         *self.heard.lock() = heard;

@@ -13,12 +13,11 @@ use tokio::time::Instant;
 pub(crate) struct Report {
     /// Whether the member cannot reach the leader.
     pub(crate) is_cut_off: bool,
-    /// This and the following are zero for a member of version 0.1.0.
     pub(crate) write_time: Duration,
     pub(crate) priority: u32,
     /// Whether the member has lately given up the leadership for a fault of its own.
     pub(crate) rests: bool,
-    /// The number of voters that respond to the member's greetings, with itself. It is zero before version 0.1.2.
+    /// The number of voters that respond to the member's greetings, with itself.
     pub(crate) reached: u32,
 }
 

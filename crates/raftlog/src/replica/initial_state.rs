@@ -6,7 +6,7 @@
 //!
 //! **Safety.** The log decides: the first complete file counts, unless a command precedes it. A member proposes a command
 //! only after such a file, or after some member has found all files equal. A file of entry 0 never changes, so late
-//! reports and pauses do no harm. A member with version 0.1.1 of this crate takes the states for equal, and then all do.
+//! reports and pauses do no harm.
 //!
 //! **Progress.** It needs only a quorum. Any member proposes its file if the log stands still.
 

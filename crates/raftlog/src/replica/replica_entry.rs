@@ -5,9 +5,6 @@
 //! version   the new cluster version: u32
 //! piece     number of the attempt: u64 │ u64::MAX                   │ a part of the initial state; nothing after the last
 //! ```
-//!
-//! Version 0.1.1 of this crate knows only commands. It stops at a version, because that is too short for a command, and a
-//! version precedes all pieces.
 
 use bytes::Bytes;
 

@@ -22,7 +22,7 @@ pub(super) struct Standing {
     pub(super) is_stopping: bool,
 }
 
-/// The response to an empty request. Version 0.1.1 of this crate sends no field.
+/// The response to an empty request.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct MemberReport {
     /// The member's `Machine::VERSION`.

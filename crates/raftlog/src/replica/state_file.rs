@@ -5,7 +5,7 @@
 //! what the machine has written │ CRC-32C of all that: u32
 //! ```
 //!
-//! While both versions are 1, the file omits them and begins with "machine2". Version 0.1.1 of this crate reads that.
+//! While both versions are 1, the file omits them and begins with "machine2".
 
 use std::fs::File;
 use std::io::{self, BufReader, BufWriter, Read, Seek, SeekFrom, Write};

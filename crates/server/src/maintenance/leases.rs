@@ -100,9 +100,8 @@ struct LeaderTerm {
     generation: u64,
     /// The time of the last step.
     stepped: Duration,
-    /// How much each lease is extended when this member becomes the leader, so that clients have time to find it. At
-    /// least an election timeout: a predecessor of an older version renews leases for that long after it was
-    /// replaced.
+    /// How much each lease is extended when this member becomes the leader, so that clients have time to find it.
+    /// It is at least an election timeout.
     extend: Duration,
 }
 

@@ -72,9 +72,9 @@ async fn every_member_refuses_the_same_writes() {
     cluster.end().await;
 }
 
-/// Regression: a quota was set only while all voters responded.
+/// Regression: a quota and a fence were set only while all voters responded.
 #[tokio::test(flavor = "multi_thread")]
-async fn quotas_are_set_and_removed_while_a_voter_is_down() {
+async fn quotas_and_a_fence_are_set_while_a_voter_is_down() {
     let mut cluster = Cluster::start(&["a", "b", "c"]).await;
     cluster.stop("c").await;
     cluster.leader().await;
@@ -94,6 +94,13 @@ async fn quotas_are_set_and_removed_while_a_voter_is_down() {
 
     cluster.join("c").await;
     assert_eq!(list(&cluster, "c").await, [quota("u", 1)]);
+
+    cluster.stop("c").await;
+    cluster.leader().await;
+    let fenced: Answer<rs::StandbyChangeResponse> =
+        cluster.client("a").call("/etcdrs.v1.Store/StandbyFence", &rs::StandbyFenceRequest::default()).await;
+    fenced.unwrap();
+    assert_eq!(cluster.put("b", "v").await.unwrap_err().text, api::status::CORRUPT.text());
     cluster.end().await;
 }
 

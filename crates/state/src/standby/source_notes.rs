@@ -1,7 +1,7 @@
 //! What a cluster remembers about its source, besides the record of its role.
 //!
-//! Notes travel in an observation that has no other field. An older member applies or refuses such an observation
-//! without an effect. No hash covers the notes, and no entry depends on them, so members need not agree on them.
+//! Notes travel in an observation that has no other field. No hash covers the notes, and no entry depends on them, so
+//! members need not agree on them.
 
 use api::internal::standby_command::Step;
 use api::mvccpb::KeyValue;

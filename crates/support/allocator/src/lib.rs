@@ -26,18 +26,10 @@ const MARGIN_BYTES: usize = 128 << 20;
 /// Starts a thread that returns free memory to the system: every 30 s while the process keeps needing it again, and
 /// otherwise each second. mimalloc does so only when more memory is freed, so a quiet process would keep the memory of
 /// its last peak.
-pub fn release_free_memory() {
-    release_free_memory_within(None);
-}
-
-/// Like [`release_free_memory`]. Once the process has come near its memory limit, it keeps no free memory at all.
-pub fn release_free_memory_within(limit: Option<usize>) {
-    release_free_memory_following(move || limit);
-}
-
-/// Like [`release_free_memory_within`], for a limit that may change. It is read every few seconds.
+///
+/// Once the process has come near its memory limit, it keeps no free memory at all. The limit is read every few seconds.
 #[expect(unsafe_code, reason = "mimalloc has no safe functions for this")]
-pub fn release_free_memory_following(read_limit: impl Fn() -> Option<usize> + Send + 'static) {
+pub fn release_free_memory(read_limit: impl Fn() -> Option<usize> + Send + 'static) {
     let mut limit = read_limit();
     let keep_unless = |is_near| {
         // SAFETY: This sets one aligned number, and each value of it is valid.

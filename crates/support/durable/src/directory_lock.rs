@@ -11,7 +11,7 @@ const POLL: Duration = Duration::from_millis(10);
 
 /// Keeps other owners out of a directory until it is dropped.
 ///
-/// It has two locks. Versions up to 0.1.4 lock only the directory itself. NFS keeps such a lock on the client, so only the
+/// It has two locks. That of the directory itself also works on a full disk. NFS keeps it on the client, so only the
 /// lock of a file excludes other hosts. The fields are in the order of their release.
 #[derive(Debug)]
 pub struct DirectoryLock {

@@ -255,7 +255,7 @@ mod tests {
         assert_eq!(start.elapsed(), Duration::from_secs(121));
     }
 
-    /// A released application may use a runtime of its own while it applies entries.
+    /// An application may use a runtime of its own while it applies entries.
     #[tokio::test]
     async fn a_real_worker_is_outside_the_runtime() {
         let worker = Host::REAL.worker("worker", async { tokio::runtime::Handle::try_current().is_err() });

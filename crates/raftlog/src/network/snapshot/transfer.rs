@@ -29,7 +29,7 @@ use crate::types::record::{LogIdRecord, VoteRecord};
 
 /// How long the receiver may read nothing at first. It receives nothing else meanwhile, and openraft would wait forever.
 pub(super) const STALLED: Duration = Duration::from_secs(20);
-/// Each stall doubles that time up to this one. A receiver of version 0.1.1 or older first reads all files that it has.
+/// Each stall doubles that time up to this one.
 const STALLED_MAX: Duration = Duration::from_secs(3600);
 /// The files hold disk space, and so does the log after them. Without progress they are kept for as long as the transfer
 /// has worked, within these limits.

@@ -21,6 +21,10 @@ pub(crate) struct Flags {
     /// downloads]
     #[arg(long, value_name = "PATH")]
     pub(crate) peer: Option<PathBuf>,
+    /// The etcd binary with which the workload `width` compares the v2 API [default: the one that scripts/real-etcd
+    /// downloads]
+    #[arg(long, value_name = "PATH")]
+    pub(crate) v2_peer: Option<PathBuf>,
     /// Measure only one of the two servers.
     #[arg(long, value_enum)]
     pub(crate) alone: Option<Side>,
@@ -52,10 +56,11 @@ pub(crate) struct Flags {
     /// Run one trial of the workload `faults`, which sets this flag.
     #[arg(long, value_enum, hide = true)]
     pub(crate) trial: Option<Fault>,
-    /// The binary of an earlier release, with which the workloads `safeguards` and `large` compare, too.
+    /// The binary of an earlier release, with which the workloads `safeguards`, `large` and `width` compare, too.
     #[arg(long, value_name = "PATH")]
     pub(crate) earlier: Option<PathBuf>,
-    /// Run only these cells in the workload `safeguards`. Give whole names or some of their words, as in `disks.free-40`.
+    /// Run only these cells of the workload `safeguards`, or these rows of `width`. Give whole names or some of their
+    /// words, as in `disks.free-40` or `list.cold`.
     #[arg(long, value_name = "NAMES", value_delimiter = ',')]
     pub(crate) cells: Vec<String>,
     /// Run one trial of the workload `safeguards`, which sets this flag.
@@ -65,6 +70,7 @@ pub(crate) struct Flags {
     #[arg(long, hide = true)]
     pub(crate) cell_group: Option<PathBuf>,
     /// How often short workloads are repeated; the median is reported. A sweep of `safeguards` fails only in this many runs.
+    /// `width` repeats only rows that --cells selects.
     #[arg(long, default_value_t = 3)]
     pub(crate) rounds: usize,
     /// Run a quick check: at most 2 seconds per workload, one round, 50,000 keys, a tenth of the leases and objects.
@@ -143,6 +149,8 @@ pub(crate) enum LoadName {
     Embedded,
     /// The library `Replica` with a state of 200 MB: the longest command during saves and while a member joins.
     Replicas,
+    /// The CPU time of each feature through gRPC, JSON, WebSocket, the v2 API, the proxies and the tools, worst ratio first.
+    Width,
     /// A large store: start, reads, compaction, a new member, backups and a large delete. Runs only if it is named.
     Large,
 }

@@ -19,6 +19,7 @@ pub(crate) mod rates;
 pub(crate) mod safeguards;
 pub(crate) mod snapshot;
 pub(crate) mod watch;
+pub(crate) mod width;
 
 use std::cell::RefCell;
 use std::time::Duration;

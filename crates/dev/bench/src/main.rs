@@ -7,7 +7,7 @@
 //! time per request rather than rates. The table and the plots are written to `target/bench/`.
 //!
 //! It measures one member and three members on one machine, also with the delays of a cloud. No figure makes
-//! it fail; only the loads `safeguards` and `large` have a verdict.
+//! it fail; only the loads `safeguards`, `large` and `width` have a verdict.
 
 mod baton;
 mod bulk_client;
@@ -103,8 +103,12 @@ async fn bench(flags: &Flags) -> Result<()> {
     if flags.only.contains(&LoadName::Large) {
         verdict = verdict.and(load::large::all(flags, &products).await);
     }
-    let has_own_table =
-        |load: &LoadName| is_library(load) || matches!(load, LoadName::Safeguards | LoadName::Large);
+    if flags.wants(LoadName::Width) {
+        verdict = verdict.and(load::width::all(flags, &products).await);
+    }
+    let has_own_table = |load: &LoadName| {
+        is_library(load) || matches!(load, LoadName::Safeguards | LoadName::Large | LoadName::Width)
+    };
     if !flags.only.is_empty() && flags.only.iter().all(has_own_table) {
         fs::remove_dir_all(&flags.data)?;
         return verdict;
@@ -144,8 +148,16 @@ fn real_etcd() -> Result<PathBuf> {
     if let Some(directory) = std::env::var_os("ETCD_REAL") {
         return Ok(PathBuf::from(directory).join("etcd"));
     }
+    packaged_etcd()
+}
+
+/// The etcd of Debian's packages, which still has the v2 API.
+fn packaged_etcd() -> Result<PathBuf> {
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../scripts/real-etcd");
-    let output = Command::new(&script).output().with_context(|| format!("run {}", script.display()))?;
+    let output = Command::new(&script)
+        .env_remove("ETCD_REAL")
+        .output()
+        .with_context(|| format!("run {}", script.display()))?;
     ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr).trim());
     Ok(PathBuf::from(String::from_utf8_lossy(&output.stdout).trim()).join("etcd"))
 }
@@ -230,7 +242,11 @@ async fn measure(
         Snapshot => load::snapshot::all(bench).await,
         List => load::list::all(bench).await,
         Fairness => load::fairness::all(bench).await,
-        LoadName::Embedded | LoadName::Replicas | LoadName::Safeguards | LoadName::Large => {
+        LoadName::Embedded
+        | LoadName::Replicas
+        | LoadName::Safeguards
+        | LoadName::Large
+        | LoadName::Width => {
             bail!("this load is in no group")
         }
         Memory => load::memory::all(bench).await,

@@ -14,8 +14,9 @@ use anyhow::{Context, Result, ensure};
 pub(crate) struct Usage {
     /// The CPU time so far, user and system, of all threads.
     pub(crate) cpu: Duration,
-    /// The number of bytes written to disk so far.
-    pub(crate) written: u64,
+    /// The bytes that the device of the data has written so far, if there is one. The count of a process is no
+    /// substitute: it has a whole folio of the page cache, up to 2 MiB, for each small write.
+    pub(crate) written: Option<u64>,
     /// The current resident memory in bytes.
     pub(crate) resident: u64,
 }
@@ -23,15 +24,12 @@ pub(crate) struct Usage {
 impl Usage {
     /// Reads the usage of a process.
     pub(crate) fn of(pid: u32) -> Result<Self> {
-        let read = |file: &str| {
-            let path = format!("/proc/{pid}/{file}");
-            fs::read_to_string(&path).with_context(|| format!("read {path}"))
-        };
+        let path = format!("/proc/{pid}/status");
+        let status = fs::read_to_string(&path).with_context(|| format!("read {path}"))?;
         Ok(Self {
             cpu: cpu_clock(pid)?,
-            written: number_after(&read("io")?, "\nwrite_bytes:")
-                .context("no write_bytes in /proc/PID/io")?,
-            resident: number_after(&read("status")?, "VmRSS:").context("no VmRSS in /proc/PID/status")? << 10,
+            written: None,
+            resident: number_after(&status, "VmRSS:").context("no VmRSS in /proc/PID/status")? << 10,
         })
     }
 }
@@ -46,6 +44,19 @@ pub(crate) fn cpu_clock(pid: u32) -> Result<Duration> {
     };
     ensure!(is_read, "cannot read the CPU clock of process {pid}");
     Ok(Duration::new(time.tv_sec.try_into()?, time.tv_nsec.try_into()?))
+}
+
+/// The CPU time of all child processes that have ended and were waited for.
+#[expect(unsafe_code, reason = "only the C library reads this time in microseconds")]
+pub(crate) fn children_cpu() -> Result<Duration> {
+    // SAFETY: `rusage` consists of integers, and the call writes only to it.
+    let (is_read, usage) = unsafe {
+        let mut usage: libc::rusage = std::mem::zeroed();
+        (libc::getrusage(libc::RUSAGE_CHILDREN, &raw mut usage) == 0, usage)
+    };
+    ensure!(is_read, "cannot read the CPU time of child processes");
+    let micros = |time: libc::timeval| time.tv_sec * 1_000_000 + time.tv_usec;
+    Ok(Duration::from_micros((micros(usage.ru_utime) + micros(usage.ru_stime)).try_into()?))
 }
 
 /// How often each thread of a process has gone to sleep so far.

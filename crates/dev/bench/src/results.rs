@@ -157,7 +157,7 @@ impl Meter {
     /// Does not count the usage between these two readings.
     pub(crate) fn leave_out(&mut self, from: Usage, to: Usage) {
         self.before.cpu += to.cpu.saturating_sub(from.cpu);
-        self.before.written += to.written.saturating_sub(from.written);
+        self.before.written = self.before.written.zip(written(from, to)).map(|(before, more)| before + more);
     }
 
     /// Reads the usage again, after `count` requests or events, and adds it to a figure with this value.
@@ -169,7 +169,7 @@ impl Meter {
             value,
             pause: Some(self.pauses.longest()),
             cpu_micros: each(after.cpu.saturating_sub(self.before.cpu).as_secs_f64() * 1e6),
-            written: each(after.written.saturating_sub(self.before.written) as f64),
+            written: written(self.before, after).and_then(|bytes| each(bytes as f64)),
             ..Figure::default()
         })
     }
@@ -178,6 +178,11 @@ impl Meter {
     pub(crate) fn outcome(&self, server: &Server, outcome: &Outcome) -> Result<Figure> {
         Ok(self.figure(server, outcome.rate(), outcome.latencies.count())?.with(&outcome.latencies))
     }
+}
+
+/// The bytes that the device has written between two readings.
+fn written(from: Usage, to: Usage) -> Option<u64> {
+    Some(to.written?.saturating_sub(from.written?))
 }
 
 #[cfg(test)]

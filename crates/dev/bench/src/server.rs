@@ -221,11 +221,9 @@ impl Server {
         for child in self.members.iter().filter_map(|member| member.child.as_ref()) {
             let usage = Usage::of(child.id())?;
             total.cpu += usage.cpu;
-            total.written += usage.written;
             total.resident += usage.resident;
         }
-        // The count of a process has a whole folio of the page cache, up to 2 MiB, for each sync of a reused file.
-        Ok(Usage { written: proc::device_written(&self.directory).unwrap_or(total.written), ..total })
+        Ok(Usage { written: proc::device_written(&self.directory), ..total })
     }
 
     /// Stops the server with a signal and starts it again with the same data. Returns the time from the start

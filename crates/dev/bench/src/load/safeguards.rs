@@ -53,7 +53,7 @@ const SAMPLE_INTERVAL: Duration = Duration::from_millis(150);
 const RUNNABLE_PER_CORE: usize = 4;
 const TRIAL_TIMEOUT: Duration = Duration::from_secs(400);
 /// The name of the product of `--earlier`.
-const EARLIER: &str = "earlier";
+pub(super) const EARLIER: &str = "earlier";
 
 /// One situation.
 trait GridCell {
@@ -89,7 +89,7 @@ fn is_sweep(name: &str) -> bool {
 }
 
 /// Whether the name has each of the dotted words of the pattern.
-fn matches(name: &str, pattern: &str) -> bool {
+pub(super) fn matches(name: &str, pattern: &str) -> bool {
     pattern.split('.').all(|wanted| name.split('.').any(|word| word == wanted))
 }
 

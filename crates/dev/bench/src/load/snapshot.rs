@@ -30,10 +30,12 @@ pub(crate) async fn all(bench: &mut Bench<'_>) -> Result<()> {
 
     let file = bench.flags.data.join("snapshot.db");
     save(bench, &file).await?;
-    restore(bench, &file).await?;
+    let restored = restore(bench, &file).await?;
     fs::remove_file(&file).with_context(|| format!("removing {}", file.display()))?;
     let took = bench.server.start_again().await?;
     seconds(bench, "snapshot: first start on restored data", took, None);
+    // etcd builds its index at the start, and etcd-rs in the restore.
+    seconds(bench, "snapshot: restore and first start", restored + took, None);
     Ok(())
 }
 
@@ -51,7 +53,7 @@ async fn save(bench: &Bench<'_>, file: &Path) -> Result<()> {
     Ok(())
 }
 
-async fn restore(bench: &mut Bench<'_>, file: &Path) -> Result<()> {
+async fn restore(bench: &mut Bench<'_>, file: &Path) -> Result<Duration> {
     bench.server.stop("TERM").await?;
     let data = bench.server.data_dir();
     fs::remove_dir_all(&data).with_context(|| format!("removing {}", data.display()))?;
@@ -61,7 +63,7 @@ async fn restore(bench: &mut Bench<'_>, file: &Path) -> Result<()> {
     let (took, memory) = tool_run(command).await?;
     seconds(bench, "snapshot: restore of all keys", took, None);
     bytes(bench, "snapshot: memory of the tool that restores", memory);
-    Ok(())
+    Ok(took)
 }
 
 /// The first of these programs that lies beside the server.

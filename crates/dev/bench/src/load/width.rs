@@ -29,7 +29,7 @@ use crate::server::Product;
 const ROW_TIMEOUT: Duration = Duration::from_secs(60);
 const FAILED: &str = "**FAILED**";
 
-/// All rows. Within the same data, a row that destroys data follows the rows that need it.
+/// All rows, in the order in which they run on a member.
 fn rows() -> Vec<Row> {
     [grpc::rows(), http::rows(), tools::rows(), grpc::destructive_rows()].into_iter().flatten().collect()
 }
@@ -48,8 +48,11 @@ pub(crate) async fn all(flags: &Flags, products: &[Product]) -> Result<()> {
     products.extend(flags.earlier.as_ref().map(|program| Product::new(EARLIER, program)).transpose()?);
     let mut results = Results { products: products.len(), ..Results::default() };
     let rounds = if flags.cells.is_empty() { 1 } else { flags.rounds };
-    for data in (0..rounds).flat_map(|_| Data::ALL) {
-        let group: Vec<&Row> = rows.iter().filter(|row| row.data == data).collect();
+    for (data, is_destructive) in
+        (0..rounds).flat_map(|_| Data::ALL).flat_map(|data| [(data, false), (data, true)])
+    {
+        let group: Vec<&Row> =
+            rows.iter().filter(|row| row.data == data && row.is_destructive == is_destructive).collect();
         if !group.is_empty()
             && let Err(error) = Box::pin(measure(flags, &products, data, &group, &mut results)).await
         {

@@ -61,7 +61,10 @@ pub(super) fn destructive_rows() -> Vec<Row> {
             row("delete.prefix", 1, async |s, _| delete(s, FIFTH, false).await),
         ]
     };
-    [Data::Small, Data::Large].into_iter().flat_map(|data| on(data, "grpc", rows())).collect()
+    [Data::Small, Data::Large]
+        .into_iter()
+        .flat_map(|data| on(data, "grpc", rows().map(Row::destructive)))
+        .collect()
 }
 
 /// The calls that also go through the proxies.

@@ -56,6 +56,8 @@ pub(super) struct Row {
     pub(super) in_flight: usize,
     /// Whether etcd lacks the feature.
     pub(super) is_ours_only: bool,
+    /// Whether the row destroys history or keys. Such rows get another member, whose history no restore has dropped.
+    pub(super) is_destructive: bool,
     /// Work that is not measured.
     pub(super) preparation: Option<Call>,
     /// The calls that are made first, and not measured.
@@ -77,6 +79,7 @@ pub(super) fn row(
         state: State::Running,
         in_flight: 1,
         is_ours_only: false,
+        is_destructive: false,
         preparation: None,
         warm_up: 0,
         call: boxed(call),
@@ -131,6 +134,10 @@ impl Row {
 
     pub(super) fn ours_only(self) -> Self {
         Self { is_ours_only: true, ..self }
+    }
+
+    pub(super) fn destructive(self) -> Self {
+        Self { is_destructive: true, ..self }
     }
 
     /// Sets the preparation, which gets the number of calls.

@@ -22,6 +22,8 @@ License: Apache-2.0
 pub(super) fn main_package(input: &Input) -> Result<Vec<u8>, String> {
     let mut data = system_files(input, "vendor-completions")?;
     data.file("usr/share/lintian/overrides/etcd-rs", 0o644, input.contrib("debian/lintian-overrides")?);
+    data.file("etc/dpkg/dpkg.cfg.d/etcd-rs", 0o644, input.contrib("debian/dpkg.cfg")?);
+    data.file("usr/share/etcd-rs/keep-store", 0o755, input.contrib("debian/keep-store")?);
 
     let mut control = Tree::default();
     for script in ["postinst", "prerm", "postrm"] {

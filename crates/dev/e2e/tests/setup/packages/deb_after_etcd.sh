@@ -19,3 +19,36 @@ stop
 # An upgrade does not enable the service in the administrator's place.
 dpkg --install etcd-rs_*.deb
 test -z "$(enabled)"
+
+# Regression: a purge of etcd's package deleted the store of a switched member. Updates and other purges go on.
+install -d server/DEBIAN
+# shellcheck disable=SC2016 # The generated script expands its argument.
+printf '#!/bin/sh\n[ "$1" != purge ] || rm -r /var/lib/etcd\n' | install /dev/stdin server/DEBIAN/postrm
+install_server() { # VERSION
+    printf 'Package: etcd-server\nVersion: %s\nArchitecture: all\nMaintainer: none\nDescription: none\n' "$1" \
+        >server/DEBIAN/control
+    dpkg-deb --build server server.deb
+    dpkg --install server.deb
+}
+keeps_store() {
+    if "$@" >refusal 2>&1; then return 1; fi
+    grep 'would delete /var/lib/etcd/default' refusal
+    test -d /var/lib/etcd/default/member
+}
+apt_purge() { apt-get purge --yes -o Dir::Etc::SourceList=/dev/null -o Dir::Etc::SourceParts=/dev/null etcd-server; }
+install_server 1
+install -D /dev/null /etc/systemd/system/etcd.service.d/zz-etcd-rs.conf
+keeps_store dpkg --purge etcd-server
+rm -r /etc/systemd/system/etcd.service.d
+mv /var/lib/etcd/default original
+mv /var/lib/etcd-rs/node1 /var/lib/etcd/default
+keeps_store apt_purge
+test "$(dpkg-query --show --showformat='${Status}' etcd-server)" = 'install ok installed'
+install_server 2
+dpkg --purge etcd-rs-as-etcd
+dpkg --remove etcd-server
+keeps_store apt_purge
+mv /var/lib/etcd/default converted
+mv original /var/lib/etcd/default
+dpkg --purge etcd-server
+test ! -e /var/lib/etcd

@@ -69,6 +69,18 @@ impl Workstation {
         fs::write(self.path(name), text).unwrap();
     }
 
+    /// Like [`write`](Self::write), with permissions that cause no warning.
+    fn write_private(&self, name: &str, text: &str) {
+        self.write(name, text);
+        fs::set_permissions(self.path(name), fs::Permissions::from_mode(0o600)).unwrap();
+    }
+
+    /// Appends a line to a file, and returns the number of that line.
+    fn append(&self, name: &str, line: &str) -> usize {
+        self.write_private(name, &format!("{}{line}\n", self.read(name)));
+        self.read(name).lines().count()
+    }
+
     /// Removes what 0.1.4 did not write.
     fn make_released(&self) {
         fs::remove_dir_all(self.path("cluster-files")).unwrap();
@@ -222,6 +234,9 @@ fn the_script_of_an_earlier_release_is_replaced_unless_it_was_edited() {
         ["a/install", "b/install", "c/install"].map(|name| workstation.read(name)).each_ref(),
         [&current, &current, &scripts[2]]
     );
+    workstation.write("c/install", include_str!("init/install-0.1.6"));
+    assert_eq!(workstation.init("prod").1, "");
+    assert_eq!(workstation.read("c/install"), current);
 }
 
 #[test]
@@ -596,6 +611,104 @@ fn a_member_moves_to_a_new_address_and_leaves_with_its_directory() {
         "b=https://[fd00::2]:2380,c=https://10.0.0.9:2380"
     );
     assert!(workstation.path("b/etcd-rs-backup.env").exists());
+}
+
+/// Regression: new addresses for all members started a second, empty cluster.
+#[test]
+fn one_member_must_stay_on_its_host_unless_the_backup_guards_the_new_hosts() {
+    let (all, reason) = ("prod a=10.0.1.1 b=10.0.1.2 c=10.0.1.3", "second, empty cluster");
+    for flags in ["", "--backup /nonexistent/backups"] {
+        let workstation = Workstation::with_cluster(flags);
+        workstation.expect_refusal(all, reason);
+        workstation.expect_refusal(&format!("{all} --backup s3://bucket/new"), "one member at a time");
+        assert_eq!(workstation.init("prod a=10.0.1.1,10.0.0.1 b=10.0.1.2 c=10.0.1.3").1, "");
+        assert_eq!(workstation.init(all).1, "");
+        for member in ["a", "b", "c"] {
+            fs::rename(workstation.path(member), workstation.path(&format!("../{member}"))).unwrap();
+        }
+        workstation.expect_refusal("prod d=10.0.2.1", reason);
+    }
+    let workstation = Workstation::with_cluster("--backup s3://bucket/prod");
+    workstation.expect_refusal(&format!("{all} --backup s3://bucket/new"), reason);
+    assert!(workstation.init(all).1.contains("keep 10.0.0.1, fd00::2, db3.example.com off, and restore"));
+}
+
+/// Regression: a variable moved only the backup's writer, so a restore served an old point.
+#[test]
+fn the_backup_has_one_location() {
+    let workstation = Workstation::with_cluster("--backup s3://bucket/prod");
+    for (name, line) in [
+        ("backup.env", "BACKUP_LOCATION=s3://bucket/new"),
+        ("backup.env", "AWS_ENDPOINT_URL=https://new.example.com"),
+        ("cluster.env", "ETCD_BACKUP_LOCATION=s3://bucket/new"),
+        ("root/bucket.env", "export BACKUP_LOCATION=s3://bucket/new"),
+        ("a/etcd-rs-backup.env", "BACKUP_LOCATION=/new"),
+        ("b/etcd-rs.env", "ETCD_BACKUP_LOCATION=s3://bucket/new"),
+    ] {
+        let before = workstation.read(name);
+        workstation.append(name, line);
+        workstation.expect_refusal("prod", "`etcd-rs-utl init prod --backup LOCATION`");
+        workstation.write_private(name, &before);
+    }
+    workstation.append("root/bucket.env", "AWS_ENDPOINT_URL=https://new.example.com");
+    workstation.append("backup.env", "BACKUP_LOCATION=file:///nonexistent/new/");
+    workstation.init("prod --backup /nonexistent/new");
+    workstation.append("cluster.env", "ETCD_BACKUP_LOCATION=/nonexistent/new/.mounted/..");
+    workstation.init("prod");
+    workstation.append("b/etcd-rs.env", "ETCD_BACKUP_LOCATION=/mounted/elsewhere");
+    assert_eq!(workstation.init("prod").1, "");
+    workstation.expect_refusal("prod --backup /nonexistent/third", "would override --backup");
+}
+
+/// Regression: `init` passed these lines on without a word.
+#[test]
+fn a_mistaken_line_is_named_but_not_quoted() {
+    let workstation = Workstation::with_cluster("--backup s3://bucket/prod");
+    let [comment, no_assignment, unread] =
+        ["the comment in line N ", "line N is neither", "the variable in line N."];
+    for (name, line, cause) in [
+        ("cluster.env", "ETCD_WAL_DIR=/marker # own disk", comment),
+        ("backup.env", "BACKUP_FLAGS='--retention=30d' # marker", comment),
+        ("root/bucket.env", "AWS_REGION=marker # near", comment),
+        ("b/bucket.env", "AWS_REGION=marker # near", comment),
+        ("b/etcd-rs.env", "ETCD_WAL_DIR=/marker # own disk", comment),
+        ("root/bucket.env", "[marker]", no_assignment),
+        ("cluster.env", "QUOTA_BACKEND_BYTES=marker", unread),
+        ("cluster.env", "ETCD_QUOTA_BYTES=marker", unread),
+        ("cluster.env", "BACKUP_FLAGS=marker", unread),
+        ("backup.env", "BACKUP_FLAG=marker", unread),
+        ("root/bucket.env", "aws_access_key_id = marker", unread),
+        ("root/bucket.env", "marker==", unread),
+        ("b/etcd-rs.env", "ETCDCTL_ENDPOINTS=marker", unread),
+    ] {
+        let before = workstation.read(name);
+        let number = workstation.append(name, line);
+        let output = workstation.command("prod").output().unwrap();
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(output.status.success(), cause == unread, "{line}: {stderr}");
+        let parts = [format!("prod/{name}: "), cause.replace('N', &number.to_string())];
+        assert!(
+            parts.iter().all(|part| stderr.contains(part)) && !stderr.contains("marker"),
+            "{line}: {stderr}"
+        );
+        workstation.write_private(name, &before);
+        assert_eq!(workstation.init("prod").1, "", "{line}");
+    }
+    workstation
+        .append("cluster.env", "# A comment.\nETCD_STANDBY_USER='root:a #b'\nTZ=UTC\nhttps_proxy=proxy:3128");
+    workstation.append("backup.env", "ETCDCTL_DIAL_TIMEOUT=1m");
+    workstation.append("root/bucket.env", "export AWS_SECRET_ACCESS_KEY=a#b");
+    assert_eq!(workstation.init("prod").1, "");
+}
+
+#[test]
+fn a_comment_that_the_hosts_have_already_only_causes_a_warning() {
+    let workstation = Workstation::with_cluster("");
+    // The same value as an earlier release has passed on.
+    workstation.append("cluster.env", "ETCD_WAL_DIR='/wal # own disk'");
+    workstation.init("prod");
+    workstation.edit("cluster.env", "'/wal # own disk'", "/wal # own disk");
+    assert!(workstation.init("prod").1.starts_with("Warning: prod/cluster.env: the comment in line"));
 }
 
 #[test]

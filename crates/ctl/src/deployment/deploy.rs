@@ -11,6 +11,7 @@ mod package;
 pub(super) mod problem;
 mod restart_reasons;
 mod rollout;
+mod secrets;
 mod trust;
 
 use std::collections::BTreeMap;
@@ -53,7 +54,7 @@ pub(crate) static COMMAND: Command = Command {
         DRY_RUN,
         Flag::bool(
             "overwrite",
-            "replace files that another copy of the directory has deployed, without asking",
+            "do not ask before undoing the deploy of another copy, or dropping a key that the backup needs",
         ),
         Flag::string("package", "", "also install this Debian or RPM package, or change to its version"),
         Flag::string("wait", WAIT, "how long a member or the backup may take to return"),
@@ -96,10 +97,11 @@ fn run(invocation: &Invocation) -> Outcome {
     })?;
     restore::expect_none_pending(&hosts, &path)?;
     let census = Census::take(&hosts)?;
+    let cluster_ids = hosts::cluster_ids(&hosts)?;
     let (mut plans, mut newer) = (Vec::new(), Vec::new());
     for (index, host) in hosts.iter().enumerate().filter(|(_, host)| host.is_reached()) {
         let is_selected = selected.iter().any(|name| name == host.name());
-        match HostPlan::survey(host, index, package.as_ref().filter(|_| is_selected)) {
+        match HostPlan::survey(host, index, package.as_ref().filter(|_| is_selected), &cluster_ids) {
             Ok(plan) => {
                 // A host outside the selection also shows that this copy is stale.
                 newer.extend(plan.is_stale.then_some(host.name()));
@@ -127,6 +129,8 @@ fn run(invocation: &Invocation) -> Outcome {
         );
         confirm(parsed, "overwrite", &text, "Undo them?")?;
     }
+    secrets::expect_new_password(&plans, &census, &path)?;
+    secrets::check_backup_keys(&plans, parsed, &path)?;
     // Scripts roll back without a terminal, and without a flag.
     if plans.iter().any(HostPlan::is_downgrade) && std::io::stdin().is_terminal() {
         confirm(parsed, "yes", "The package is older than the installed one.", "Downgrade?")?;
@@ -172,7 +176,8 @@ fn warn_about_former_hosts(directory: &ClusterDirectory, plans: &[HostPlan<'_>])
         let text = format!(
             "Warning: {name} at {address} has left {}. Its host keeps its data, its keys and root's password, and a backup \
              there goes on reading all keys. Once that host has no member of the cluster, run there:\n  \
-             systemctl disable --now {} {}",
+             systemctl disable --now {} {}\n\
+             If you no longer trust that host, see \"Lock out a host\" in security.md.",
             quoted(&directory.path),
             MEMBER.unit,
             BACKUP.unit

@@ -15,8 +15,8 @@ mod waits;
 use std::io::IsTerminal as _;
 use std::time::Duration;
 
-pub(super) use self::backup::{SavedPoint, as_service, saved_ends};
-pub(super) use self::census::{Census, is_member_empty};
+pub(super) use self::backup::{SavedPoint, as_service, expect_one_location, saved_ends, scratch_directory};
+pub(super) use self::census::{Census, cluster_ids, is_member_empty};
 pub(super) use self::cluster_host::ClusterHost;
 pub(super) use self::connection::{LOCAL, shell_word};
 pub(super) use self::host::{ETC, Host};

@@ -4,6 +4,7 @@
 //! files, in an order that lets the next run complete an interrupted one.
 
 mod authority;
+pub(crate) mod backup_location;
 mod certificate;
 mod cluster_directory;
 mod derivation;
@@ -12,6 +13,7 @@ mod file_changes;
 #[cfg(any(test, feature = "fuzzing"))]
 pub(crate) mod fuzzing;
 mod host_address;
+mod mistakes;
 mod next_steps;
 mod plan;
 mod request;
@@ -31,6 +33,7 @@ use ring::digest::{SHA256, digest};
 pub(crate) use self::certificate::has_issuer;
 pub(crate) use self::cluster_directory::{ClusterDirectory, MemberDirectory};
 pub(crate) use self::file_changes::failed;
+pub(crate) use self::mistakes::{is_backup_variable, is_member_variable};
 pub(crate) use self::next_steps::quoted;
 use self::request::{AUTHORITIES, InitRequest};
 use self::shared_files::{CLUSTER_FILES, link_credentials};

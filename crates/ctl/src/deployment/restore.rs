@@ -104,7 +104,7 @@ fn run(invocation: &Invocation) -> Outcome {
 }
 
 impl Restore<'_> {
-    /// Fails unless the members would agree on the cluster that they bootstrap.
+    /// Fails unless the members would agree on the cluster that they bootstrap, and read the backup where it is written.
     fn check_settings(&self) -> Outcome {
         for host in self.hosts {
             let (found, wanted) = (MEMBER.settings(host)?, env_file::values(&host.member.text(MEMBER.file)));
@@ -128,7 +128,7 @@ impl Restore<'_> {
                 return Err(host.failure(&text));
             }
         }
-        Ok(())
+        hosts::expect_one_location(&Vec::from_iter(self.hosts), self.waits.directory)
     }
 
     fn resume(&self, record: RestoreRecord, census: &Census) -> Outcome {

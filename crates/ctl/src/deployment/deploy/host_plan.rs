@@ -3,12 +3,11 @@
 use super::package::{Package, PackageChange};
 use super::restart_reasons::{ServiceTarget, Variables, differing};
 use crate::deployment::hosts::{
-    BACKUP, ClusterHost, DATA_DIR, ETC, MEMBER, REQUEST, Service, is_member_empty, report,
+    BACKUP, ClusterHost, DATA_DIR, ETC, MEMBER, REQUEST, Service, is_member_empty, report, shell_word,
 };
 use crate::deployment::init::versions::{self, VERSIONS_FILE};
-use crate::deployment::init::{INSTALL, MemberDirectory, env_file};
+use crate::deployment::init::{INSTALL, MemberDirectory, env_file, is_backup_variable, is_member_variable};
 use crate::failure::Outcome;
-use crate::global;
 
 #[derive(Debug)]
 pub(super) struct HostPlan<'a> {
@@ -64,8 +63,13 @@ pub(super) fn report_all(plans: &[HostPlan<'_>]) {
 }
 
 impl<'a> HostPlan<'a> {
-    /// Uploads the member's files to a private directory, and changes nothing else.
-    pub(super) fn survey(host: &'a ClusterHost, index: usize, package: Option<&Package>) -> Outcome<Self> {
+    /// Uploads the member's files to a private directory, and changes nothing else. A new host may have data of `cluster_ids`.
+    pub(super) fn survey(
+        host: &'a ClusterHost,
+        index: usize,
+        package: Option<&Package>,
+        cluster_ids: &str,
+    ) -> Outcome<Self> {
         let package = package.map(|package| package.offer(host)).transpose()?.flatten();
         if package.is_none() && !host.try_run("id etcd-rs && command -v etcd-rs-ctl")?.is_success {
             return Err(host.failure("the host lacks the etcd-rs package; add --package FILE"));
@@ -77,7 +81,7 @@ impl<'a> HostPlan<'a> {
             ("install".to_owned(), INSTALL.into()),
         ]);
         host.upload_directory("member", &files)?;
-        let checked = install(host, "", "--check")?;
+        let checked = install(host, "", &format!("--check {}", shell_word(cluster_ids)))?;
         let is_first = checked.lines().any(|line| line == "first");
         let (files, edited_files) = (listed(&checked, "file"), listed(&checked, "edited"));
         let history = host.read(&format!("{ETC}/{VERSIONS_FILE}"))?;
@@ -241,8 +245,8 @@ fn remarks(host: &ClusterHost, checked: &str, member: &ServicePlan) -> Outcome<V
 }
 
 /// Runs `install` after other lines, and returns its stdout. A `noexec` directory cannot run it directly.
-fn install(host: &ClusterHost, before: &str, mode: &str) -> Outcome<String> {
-    let response = host.try_run_long(&format!("{before}sh member/install {mode}"))?;
+fn install(host: &ClusterHost, before: &str, arguments: &str) -> Outcome<String> {
+    let response = host.try_run_long(&format!("{before}sh member/install {arguments}"))?;
     if !response.is_success {
         return Err(host.failure(response.stderr.trim_start_matches("install: ")));
     }
@@ -270,15 +274,7 @@ fn is_public(name: &str, value: &str) -> bool {
             .iter()
             .any(|it| text.to_ascii_uppercase().contains(it))
     };
-    let is_known = match name.split_once('_') {
-        Some(("ETCD", _)) => {
-            let parsed = server::flags::settings_from(&[], &[(name.to_owned(), value.to_owned())]);
-            !parsed.is_ok_and(|(_, notices)| notices.ignored().iter().any(|it| it == name))
-        }
-        Some(("ETCDCTL", _)) => global::FLAGS.iter().any(|flag| global::variable(flag) == name),
-        Some(("BACKUP", rest)) => ["LOCATION", "FLAGS"].contains(&rest),
-        _ => false,
-    };
+    let is_known = is_member_variable(name) || is_backup_variable(name);
     let is_path = value.starts_with('/') && !value.contains(char::is_whitespace);
     let may_be_secret = value.contains(['@', '?', '\n']) || names_secret(name) || names_secret(value);
     is_known && (!may_be_secret || is_path && name.ends_with("_FILE"))

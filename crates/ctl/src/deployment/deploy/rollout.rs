@@ -7,7 +7,10 @@ use std::time::Duration;
 
 use super::host_plan::HostPlan;
 use super::judge::Judge;
-use crate::deployment::hosts::{BACKUP, Census, ClusterHost, MEMBER, Waits, confirm, report};
+use super::secrets;
+use crate::deployment::hosts::{
+    BACKUP, Census, ClusterHost, MEMBER, Waits, confirm, expect_one_location, report,
+};
 use crate::failure::{Failure, Outcome};
 use crate::flags::Parsed;
 use crate::output::err_line;
@@ -140,7 +143,8 @@ impl Rollout<'_> {
         if !census.has_quorum() && 2 * idle.len() >= self.hosts.len() && plans.len() < self.hosts.len() {
             return Err(Failure::error(format!("the cluster has no quorum without {}", idle.join(", "))));
         }
-        let status = self.waits.cluster(self.hosts, &Vec::from_iter(plans.iter().map(|plan| plan.host)))?;
+        let deployed = Vec::from_iter(plans.iter().map(|plan| plan.host));
+        let status = self.waits.cluster(self.hosts, &deployed)?;
         for plan in plans {
             for name in MEMBER.unknown_variables(plan.host)? {
                 err_line(format!(
@@ -153,6 +157,9 @@ impl Rollout<'_> {
         let mut backups =
             self.hosts.iter().filter(|host| host.is_reached() && host.member.files.contains_key(BACKUP.file));
         backups.try_for_each(|host| self.waits.backup(host, &status))?;
+        expect_one_location(&deployed, self.waits.directory)?;
+        let census = if census.has_quorum() { census } else { Census::take(self.hosts)? };
+        secrets::check_password(plans, &census, self.waits.directory)?;
         self.judge.finish()
     }
 }

@@ -5,8 +5,12 @@ use std::collections::BTreeMap;
 use backup::times;
 use serde_json::Value;
 
+use super::DATA_DIR;
+use super::cluster_host::ClusterHost;
 use super::connection::shell_word;
 use super::host::Host;
+use super::service::{BACKUP, MEMBER};
+use crate::deployment::init::backup_location::{self, HostVariables, READ, WRITTEN};
 use crate::failure::Outcome;
 
 /// A point, as the commands of `backup` print it.
@@ -42,6 +46,34 @@ pub(crate) fn as_service(settings: &BTreeMap<String, String>, arguments: &str) -
     let exports: String =
         exports.map(|(name, value)| format!("export {name}={}; ", shell_word(value))).collect();
     format!("(cd /; {exports}runuser -u etcd-rs -- etcd-rs-ctl backup {arguments} --write-out=json)")
+}
+
+/// The lines of a script that set `$data` and create `$scratch`.
+pub(crate) fn scratch_directory(settings: &BTreeMap<String, String>) -> String {
+    let data = settings.get(DATA_DIR).map_or("", String::as_str);
+    format!("data={}\n{}", shell_word(data), include_str!("scratch.sh"))
+}
+
+/// Fails unless the members of these hosts read the backup where its service writes it. A file may have been edited on a
+/// host, and a drop-in may override it.
+pub(crate) fn expect_one_location(hosts: &[&ClusterHost], directory: &str) -> Outcome {
+    let mut found = Vec::new();
+    for host in hosts {
+        let (mut member, mut backup) = (MEMBER.settings(host)?, BTreeMap::new());
+        if host.member.files.contains_key(BACKUP.file) {
+            backup = BACKUP.settings(host)?;
+            backup.extend(BACKUP.process(host)?.environment.remove_entry(WRITTEN));
+        }
+        // A member that is down does not show what a drop-in makes of its location.
+        if MEMBER.other_settings(host)?.contains(READ) {
+            member.remove(READ);
+        }
+        found.push(HostVariables { name: host.name(), member, backup });
+    }
+    backup_location::expect_one(&found, directory).map_err(|failure| {
+        let hint = failure.hint.clone().unwrap_or_default();
+        failure.with_hint(format!("{hint} If that deploy finds no quorum, restart {} yourself.", BACKUP.unit))
+    })
 }
 
 /// The last point of each range of a backup. The inner error says why the host cannot list it.

@@ -141,6 +141,20 @@ impl Census {
         Ok(report.transpose()?.flatten().unwrap_or_else(|| Err("no voter can be asked".to_owned())))
     }
 
+    /// Logs in as root from a host, with the password in a file there. The inner error says why that fails.
+    pub(crate) fn log_in(&self, host: &ClusterHost, file: &str) -> Outcome<Result<(), String>> {
+        let serving = self.members.iter().filter(|member| member.serving().is_ok());
+        let Some(member) = serving.max_by_key(|member| member.process.variable("ETCD_NAME") == host.name())
+        else {
+            return Ok(Err("no member serves".to_owned()));
+        };
+        // The password stays out of all arguments.
+        let prefix =
+            format!("sh -c 'export ETCDCTL_PASSWORD=\"$(cat \"$0\")\"; exec \"$@\"' {}", shell_word(file));
+        Ok(query_through(host, &prefix, client_url(&member.process), "get health --keys-only --user=root")?
+            .map(drop))
+    }
+
     /// Whether a member may serve others, although it refuses this run.
     pub(crate) fn has_refusals(&self) -> bool {
         self.members.iter().any(|member| member.refusal().is_some())
@@ -178,6 +192,22 @@ pub(crate) fn is_member_empty(host: &ClusterHost) -> Outcome<bool> {
         shell_word(&directory)
     );
     Ok(host.try_run(&script)?.is_success)
+}
+
+/// The cluster ids in the data of the hosts that are set up for this cluster, as words. The members need not run.
+pub(crate) fn cluster_ids(hosts: &[ClusterHost]) -> Outcome<String> {
+    let identity = |host: &ClusterHost| {
+        let (found, wanted) = (MEMBER.settings(host)?, env_file::values(&host.member.text(MEMBER.file)));
+        match found.get(DATA_DIR).filter(|_| found.get(TOKEN) == wanted.get(TOKEN)) {
+            Some(directory) => {
+                Ok(host.try_run(&format!("cat {}/member/IDENTITY", shell_word(directory)))?.stdout)
+            }
+            None => Ok(String::new()),
+        }
+    };
+    let identities = hosts.iter().map(|host| host.attempt(identity)).collect::<Outcome<Vec<_>>>()?;
+    let ids = identities.iter().flatten().filter_map(|identity| identity.split_whitespace().nth(1));
+    Ok(Vec::from_iter(ids).join(" "))
 }
 
 /// The names of the voters that the member on `host` lists, and the ids of those that serve.
@@ -229,8 +259,18 @@ fn status(host: &ClusterHost, url: &str) -> Outcome<Result<MemberStatus, String>
 
 /// Runs a command of `etcd-rs-ctl` as root. The inner error is that command's.
 fn query(host: &ClusterHost, url: &str, command: &str) -> Outcome<Result<Value, String>> {
+    query_through(host, "", url, command)
+}
+
+/// Like [`query`]. `prefix` is a command that runs its further arguments.
+fn query_through(
+    host: &ClusterHost,
+    prefix: &str,
+    url: &str,
+    command: &str,
+) -> Outcome<Result<Value, String>> {
     let response = host.try_run(&format!(
-        "env -i PATH=\"$PATH\" etcd-rs-ctl --endpoints={} --cacert=root/ca.crt --cert=root/client.crt \
+        "env -i PATH=\"$PATH\" {prefix} etcd-rs-ctl --endpoints={} --cacert=root/ca.crt --cert=root/client.crt \
          --key=root/client.key --dial-timeout=5s --command-timeout=5s --write-out=json {command}",
         shell_word(url)
     ))?;

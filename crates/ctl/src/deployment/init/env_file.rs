@@ -16,6 +16,10 @@ pub(crate) struct Assignment<'a> {
     pub(super) introduction: &'a str,
     /// The assignment as it is written, without its line end.
     pub(super) text: &'a str,
+    /// The number of its first line.
+    pub(super) line: usize,
+    /// Whether the value has what looks like a comment. systemd knows only comments that have their own line.
+    pub(super) has_comment: bool,
     /// Its place in the file, with the line end.
     span: Range<usize>,
 }
@@ -37,11 +41,12 @@ pub(crate) fn assignments(text: &str) -> Vec<Assignment<'_>> {
             start += line.len();
             continue;
         };
-        let (value, length) = read_value(&text[start + equals + 1..]);
+        let (value, length, has_comment) = read_value(&text[start + equals + 1..]);
         let span = start..start + equals + 1 + length;
+        let line = text[..start].matches('\n').count() + 1;
         let (introduction, text) = (&text[previous..start], text[span.clone()].trim());
         (start, previous) = (span.end, span.end);
-        found.push(Assignment { name, value, introduction, text, span });
+        found.push(Assignment { name, value, introduction, text, line, has_comment, span });
     }
     found
 }
@@ -128,12 +133,15 @@ fn variable(before: &str) -> Option<&str> {
     is_valid.then_some(name)
 }
 
-/// The value at the start of a text, and its length there with the line end.
-fn read_value(text: &str) -> (String, usize) {
+/// The value at the start of a text, its length there with the line end, and whether it has what looks like a comment.
+fn read_value(text: &str) -> (String, usize, bool) {
     let (mut value, mut letters) = (String::new(), text.chars());
     // Quotes count only before the first unquoted letter. Blanks count only between unquoted letters.
     let (mut quote, mut blanks) = (None, None::<String>);
+    let (mut follows_blank, mut has_comment) = (false, false);
     while let Some(letter) = letters.next() {
+        has_comment |= follows_blank && ['#', ';'].contains(&letter);
+        follows_blank = quote.is_none() && [' ', '\t'].contains(&letter);
         match (quote, letter) {
             (Some(open), _) if letter == open => quote = None,
             (Some('"'), '\\') => match letters.next() {
@@ -155,7 +163,7 @@ fn read_value(text: &str) -> (String, usize) {
             }
         }
     }
-    (value, text.len() - letters.as_str().len())
+    (value, text.len() - letters.as_str().len(), has_comment)
 }
 
 #[cfg(test)]
@@ -204,6 +212,16 @@ mod tests {
         }
         for text in ["A=1\nB: 1", "\n=======\nA=1\n", "A=1\nB='1\nC=1\n", "A=1\nB=\\"] {
             assert!(check(text).unwrap_err().contains("line 2 "), "{text:?}");
+        }
+    }
+
+    #[test]
+    fn only_an_unquoted_sign_after_a_blank_looks_like_a_comment() {
+        for text in ["A=1 # a", "A=1\t#a", "A='1' # a", "A= # a", "A=1 ; a"] {
+            assert!(assignments(text)[0].has_comment, "{text:?}");
+        }
+        for text in ["A=1#a", "A=#a", "A='1 # a'", "A=\"1 # a\"", "A=1\\ #a", "A=1 \n# a", "A=a;b"] {
+            assert!(!assignments(text)[0].has_comment, "{text:?}");
         }
     }
 

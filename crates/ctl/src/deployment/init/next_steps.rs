@@ -72,7 +72,8 @@ fn members(request: &InitRequest, update: &DirectoryUpdate) -> Vec<String> {
         {
             paragraphs.push(format!(
                 "If {name} has run at {before}, remove that member, so that the new host can join:\n  {source}\n  \
-                 etcd-rs-ctl member remove $(etcd-rs-ctl member list | grep -F ', {name},' | cut -d, -f1)\n"
+                 etcd-rs-ctl member remove $(etcd-rs-ctl member list | grep -F ', {name},' | cut -d, -f1)\n\
+                 Deploy before you give another member a new address.\n"
             ));
         }
     }

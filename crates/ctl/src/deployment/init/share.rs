@@ -16,6 +16,11 @@ pub(super) fn through_mark(directory: &str) -> String {
     format!("{directory}/{MARK}/..")
 }
 
+/// The reverse of [`through_mark`]. Any other path stays as it is.
+pub(super) fn without_mark(path: &str) -> &str {
+    path.strip_suffix(&through_mark("")).unwrap_or(path)
+}
+
 pub(super) fn is_marked(directory: &Path) -> bool {
     directory.join(MARK).is_dir()
 }

@@ -123,7 +123,20 @@ impl DirectoryUpdate {
         }
         let contents = self.changes.read(&source)?.unwrap_or_default();
         outdated.iter().for_each(|copy| self.changes.replace(copy, contents.clone(), PRIVATE));
-        self.copy(&source, CREDENTIALS, &members).map(drop)
+        let text = self.changes.read_text(&source)?.unwrap_or_default();
+        self.check_credentials(
+            &source,
+            &text,
+            self.before.files.get(CREDENTIALS) != Some(&checksum(&contents)),
+        )?;
+        for member in self.copy(&source, CREDENTIALS, &members)? {
+            let copy = format!("{member}/{CREDENTIALS}");
+            let text = self.changes.read_text(&copy)?.unwrap_or_default();
+            let is_new =
+                self.before.is_new_edit([&*member].into_iter(), CREDENTIALS, &checksum(text.as_bytes()));
+            self.check_credentials(&copy, &text, is_new)?;
+        }
+        Ok(())
     }
 
     /// The contents that all these members have.

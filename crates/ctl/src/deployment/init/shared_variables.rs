@@ -5,6 +5,7 @@
 
 use super::env_file::{self, Checksums, checksum_in};
 use super::file_changes::PRIVATE;
+use super::mistakes::Readers;
 use super::plan::ClusterPlan;
 use super::update::DirectoryUpdate;
 use super::versions::VERSIONS_FILE;
@@ -17,6 +18,7 @@ pub(super) struct SettingsFile {
     pub(super) source: &'static str,
     /// The file in a member's directory.
     pub(super) derived: &'static str,
+    readers: Readers,
     generated: fn(&ClusterPlan, &str) -> Option<String>,
     defaults: fn(&ClusterPlan) -> Option<String>,
 }
@@ -24,6 +26,7 @@ pub(super) struct SettingsFile {
 pub(super) const MEMBER_SETTINGS: SettingsFile = SettingsFile {
     source: "cluster.env",
     derived: "etcd-rs.env",
+    readers: Readers::Members,
     generated: ClusterPlan::member_settings,
     defaults: |plan| Some(plan.cluster_defaults()),
 };
@@ -31,6 +34,7 @@ pub(super) const MEMBER_SETTINGS: SettingsFile = SettingsFile {
 pub(super) const BACKUP_SETTINGS: SettingsFile = SettingsFile {
     source: "backup.env",
     derived: "etcd-rs-backup.env",
+    readers: Readers::Backup,
     generated: |plan, _| plan.backup_settings(),
     defaults: ClusterPlan::backup_defaults,
 };
@@ -58,8 +62,14 @@ impl DirectoryUpdate {
             let error = format!("init sets {} for each member, so remove it here", own.name);
             return Err(self.changes.invalid(file.source, error));
         }
+        let (found, given) = (env_file::checksums(&stored), self.before.variables.get(file.source).cloned());
+        for assignment in env_file::assignments(&stored) {
+            let is_new =
+                given.as_ref().is_none_or(|given| given.get(assignment.name) != found.get(assignment.name));
+            self.check_assignment(file.source, file.readers, &assignment, is_new)?;
+        }
         let defaults = env_file::checksums(&(file.defaults)(&old).unwrap_or_default());
-        let base = self.before.variables.get(file.source).cloned().unwrap_or_else(|| {
+        let base = given.unwrap_or_else(|| {
             // The user may have appended to the file before any run wrote its defaults.
             stored =
                 env_file::merge(&stored, &Checksums::new(), &(file.defaults)(&self.plan).unwrap_or_default())
@@ -77,6 +87,7 @@ impl DirectoryUpdate {
             given.extend(if is_released { defaults.clone() } else { base.clone() });
             holders.push(Holder { name, found: env_file::checksums(&text), text, given });
         }
+        holders.iter().try_for_each(|holder| self.check_edits(file, holder))?;
 
         let shared = self.with_common_edits(file, &stored, &base, &holders);
         if self.changes.read_text(file.source)?.as_ref() != Some(&shared) {
@@ -94,6 +105,22 @@ impl DirectoryUpdate {
             let found = env_file::checksums(&merged);
             for variable in differences(&found, &env_file::checksums(&derived)) {
                 self.after.add_override(name, variable, checksum_in(&found, variable));
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks the lines that a member's file does not have from the cluster's.
+    fn check_edits(&mut self, file: &SettingsFile, holder: &Holder<'_>) -> Outcome {
+        let path = format!("{}/{}", holder.name, file.derived);
+        if let Err(error) = env_file::check(&holder.text) {
+            self.report_mistake(&path, &error, false)?;
+        }
+        for assignment in env_file::assignments(&holder.text) {
+            let edit = checksum_in(&holder.found, assignment.name);
+            if edit != checksum_in(&holder.given, assignment.name) {
+                let is_new = self.before.is_new_edit([holder.name].into_iter(), assignment.name, edit);
+                self.check_assignment(&path, file.readers, &assignment, is_new)?;
             }
         }
         Ok(())

@@ -40,10 +40,11 @@ use crate::failure::{Failure, Outcome};
 use crate::output::err_line;
 
 /// Each release that changes [`INSTALL`] changes this line in it, and adds the earlier script's SHA-256 hash below.
-const INSTALL_VERSION: &str = "# This is the script of etcd-rs 0.1.6.";
-const RELEASED_INSTALLS: [&str; 2] = [
+const INSTALL_VERSION: &str = "# This is the script of etcd-rs 0.2.0.";
+const RELEASED_INSTALLS: [&str; 3] = [
     "86a79e403a4e7a2d4cc3ca23786fdd6bb58e147e6a83db3e2b63078fb35135a4",
     "7dfcbe38d9a944c402277a121b71f25e1937091560c396f76d26c33fd453d167",
+    "0dc798231402e0463dc1234df70d3398d9af5eb31af99c95a352b00bd95c4e5e",
 ];
 
 /// A CA, and the name of its files without the extension.
@@ -70,6 +71,8 @@ pub(super) struct DirectoryUpdate {
     pub(super) before: Derivation,
     pub(super) after: Derivation,
     renews: bool,
+    /// Whether the run ships no files, so that a mistake in them must not stop it.
+    pub(super) is_for_restore: bool,
 }
 
 impl DirectoryUpdate {
@@ -100,14 +103,25 @@ impl DirectoryUpdate {
         // The mark counts also while this workstation does not mount the share.
         plan.is_marked = old.as_ref().is_some_and(|old| old.is_marked && old.backup == plan.backup)
             || plan.backup_directory().is_some_and(|it| share::is_marked(it) || share::has_backup(it));
-        let (clients, renews) = (holders.clients.clone(), request.renew);
+        let (clients, renews, is_for_restore) =
+            (holders.clients.clone(), request.renew, request.is_for_restore);
         let (before, after) = (Derivation::read(&changes)?, Derivation::default());
-        if !request.is_for_restore {
+        if !is_for_restore {
             before.expect_sources(&changes, &plan)?;
         }
-        let mut update =
-            Self { changes, warnings: BTreeSet::new(), old, plan, clients, before, after, renews };
+        let mut update = Self {
+            changes,
+            warnings: BTreeSet::new(),
+            old,
+            plan,
+            clients,
+            before,
+            after,
+            renews,
+            is_for_restore,
+        };
         update.warn_about_members(request, is_takeover);
+        update.expect_known_host(&holders)?;
 
         // After an interruption, the stored plan must be the one that the existing settings were generated from.
         if update.old.is_none() {
@@ -129,6 +143,9 @@ impl DirectoryUpdate {
         let password = generate::<[u8; 16]>(&SystemRandom::new()).map_err(Failure::error)?;
         update.share_secret("root-password", hex(&password.expose()) + "\n")?;
         update.backup(&members, &client_ca)?;
+        if !is_for_restore {
+            update.expect_one_location(request.backup.as_deref())?;
+        }
         members.iter().try_for_each(|name| versions::record(&mut update.changes, name))?;
         if update.after != update.before {
             update.after.store(&mut update.changes)?;
@@ -165,6 +182,37 @@ impl DirectoryUpdate {
                     .to_owned(),
             );
         }
+    }
+
+    /// Fails if no member stays on its host. The new hosts would find no cluster to join, and bootstrap an empty one. Only
+    /// this run can see that, because it replaces the old addresses.
+    fn expect_known_host(&mut self, holders: &Holders) -> Outcome {
+        let Some(old) = &self.old else { return Ok(()) };
+        let is_old = |address: &HostAddress| old.members.values().any(|known| known == address);
+        if holders.members.values().flatten().any(is_old) {
+            return Ok(());
+        }
+        let hosts = Vec::from_iter(old.members.values().map(HostAddress::to_string)).join(", ");
+        let way = "To move a running cluster, replace one member at a time, and deploy after each; see \"Move to other \
+                   hosts\" in production.md";
+        // Members without data wait for a restore if they see the backup, or miss its share.
+        if old.backup.is_some()
+            && old.backup == self.plan.backup
+            && (old.is_marked || old.backup_directory().is_none())
+        {
+            self.warnings.insert(format!(
+                "no member stays on its host. If the cluster has run, keep {hosts} off, and restore the backup on the new \
+                 hosts. {way}"
+            ));
+            return Ok(());
+        }
+        let text =
+            format!("no member would stay on {hosts}, so the new hosts would start a second, empty cluster");
+        Err(Failure::error(text).with_hint(format!(
+            "Nothing was changed. {way}.\n\
+             If the old hosts are lost, were never deployed, or only get new addresses, list a member's old address after \
+             its new one: NAME=NEW,OLD. A later run can drop it."
+        )))
     }
 
     fn store_plan(&mut self) -> Outcome {

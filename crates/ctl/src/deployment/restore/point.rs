@@ -9,7 +9,8 @@ use serde_json::Value;
 
 use super::record::RestoreRecord;
 use crate::deployment::hosts::{
-    Census, ClusterHost, MEMBER, REQUEST, SavedPoint, as_service, report, saved_ends, shell_word,
+    Census, ClusterHost, MEMBER, REQUEST, SavedPoint, as_service, report, saved_ends, scratch_directory,
+    shell_word,
 };
 use crate::deployment::init::quoted;
 use crate::failure::{Failure, Outcome};
@@ -195,11 +196,6 @@ fn parse_time(text: &str, now: i64) -> Outcome<i64> {
 
 fn variable<'a>(settings: &'a BTreeMap<String, String>, name: &str) -> &'a str {
     settings.get(name).map_or("", String::as_str)
-}
-
-/// The lines of a script that set `$data` and create `$scratch`.
-fn scratch_directory(settings: &BTreeMap<String, String>) -> String {
-    format!("data={}\n{}", shell_word(variable(settings, "ETCD_DATA_DIR")), include_str!("scratch.sh"))
 }
 
 /// Why the point is older than what the operator has asked for, if the members have later writes. `time` is `None` for the

@@ -47,6 +47,21 @@ fn deploy_refuses_stale_copies_and_harmful_settings_before_any_change() {
 }
 
 #[test]
+fn a_first_deploy_refuses_taken_ports_and_the_data_of_another_cluster() {
+    run_script("deploy_first.sh");
+}
+
+#[test]
+fn deploy_applies_a_changed_secret_or_location_or_names_the_step() {
+    run_script("deploy_secrets.sh");
+}
+
+#[test]
+fn a_locked_out_host_has_no_access_to_the_cluster_or_to_new_backups() {
+    run_script("lock_out.sh");
+}
+
+#[test]
 fn deploy_names_edits_leftovers_and_empty_members() {
     run_script("deploy_plan.sh");
 }

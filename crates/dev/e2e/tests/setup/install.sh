@@ -104,3 +104,9 @@ deploy prod/node1
 etcd-rs-ctl backup new-key prod/node1/backup.key
 deploy prod/node1
 cmp prod/root/backup.key $etc/backup.key.~1~
+
+# Regression: a new key file made the backup unreadable.
+cp prod/root/backup.key prod/node1/
+refuses prod/node1 'lacks a key'
+mv $etc/backup.key .
+deploy prod/node1

@@ -3,9 +3,9 @@
 
 host=hosts/127.0.0.11 url=https://127.0.0.11:2380
 etc=$host/etc/etcd-rs data=$host/lib/etcd-rs/cluster/a
-accepts() { etcd-rs-utl deploy "$@" --dry-run; }
-refuses_data() { refuses 'nothing shows that it belongs to this cluster*mv -T' etcd-rs-utl deploy "$@"; }
-reinstall() { on "$1" 'systemctl stop etcd-rs' && rm -r "hosts/$1/etc/etcd-rs" && create_host "$1"; }
+check() { install_on 127.0.0.11 "$1/a" --check; }
+refuses_data() { fails 'nothing shows that it belongs to this cluster*mv -T' "$@"; }
+reinstall() { rm -r $etc && create_host 127.0.0.11; }
 for directory in trial next; do etcd-rs-utl init $directory a=127.0.0.11,127.0.0.1; done
 
 # Regression: beside another server, the unit kept restarting, and took the port later. Another address is no obstacle.
@@ -17,49 +17,50 @@ beside() { # ADDRESS:PORT COMMAND...
     wait $! || true
 }
 beside 0.0.0.0:2379 refuses 'another program listens on *:2379 (etcd-rs)' etcd-rs-utl deploy trial
-beside 127.0.0.11:2380 refuses 'another program listens on 127.0.0.11:2380' etcd-rs-utl deploy trial
+beside 127.0.0.11:2380 refuses 'another program listens on 127.0.0.11:2380' install_on 127.0.0.11 trial/a
 etcd-rs-utl init saved a=127.0.0.11 --backup /var/lib/backup
-beside 127.0.0.1:2382 refuses 'another program listens on 127.0.0.1:2382' etcd-rs-utl deploy saved
+beside 127.0.0.1:2382 fails 'another program listens on 127.0.0.1:2382' check saved
 [ -z "$(ls $host/units)" ]
-beside 127.0.0.1:2379 etcd-rs-utl deploy trial
+beside 127.0.0.1:2379 install_on 127.0.0.11 trial/a --copy
+on 127.0.0.11 'systemctl start etcd-rs'
+wait_until grep -q 'ready to serve' $host/units/etcd-rs.log
 . trial/root/env
-etcd-rs-ctl put color blue
 etcd-rs-ctl snapshot save saved.db
 
 # Regression: a reused host gave a new cluster the old keys and users. The member's own data stays welcome.
 mv $etc/etcd-rs.env .
-refuses_data next
-scp -r next/a 127.0.0.11:
-refuses 'nothing shows' on 127.0.0.11 a/install
+refuses_data install_on 127.0.0.11 next/a
 etcd-rs-utl init trial --renew
-accepts trial
-reinstall 127.0.0.11
-refuses_data trial
+check trial
+on 127.0.0.11 'systemctl stop etcd-rs'
+reinstall
+refuses_data check trial
 cp trial/a/peer.key $etc/
-accepts trial
-refuses_data next
+check trial
+reinstall
 
-# A restore must have been for this member.
-rm $etc/peer.key
-restore() { rm -r $data && etcd-rs-utl snapshot restore saved.db --data-dir $data --name a "$@"; }
-restore --initial-advertise-peer-urls https://127.0.0.12:2380 --initial-cluster a=https://127.0.0.12:2380
-refuses_data next
-restore --initial-advertise-peer-urls $url --initial-cluster a=$url
-accepts next
-restore --initial-advertise-peer-urls $url --initial-cluster a=$url \
-    --initial-cluster-token "$(sed -n 's/^ETCD_INITIAL_CLUSTER_TOKEN=//p' next/a/etcd-rs.env)"
-etcd-rs-utl deploy next
-. next/root/env
-etcd-rs-ctl get color | grep blue
-reinstall 127.0.0.11
-accepts next
-refuses_data prod
+# The data of another member vouches for a reinstalled host, if that member is set up for the same cluster.
+etcd-rs-utl init trial b=127.0.0.12
+mkdir -p hosts/127.0.0.12/lib/etcd-rs/cluster/b/member
+cp $data/member/IDENTITY hosts/127.0.0.12/lib/etcd-rs/cluster/b/member/
+cp trial/b/etcd-rs.env hosts/127.0.0.12/etc/etcd-rs/
+etcd-rs-utl deploy trial a --dry-run
+etcd-rs-utl init next b=127.0.0.12
+refuses_data etcd-rs-utl deploy next a
 
-# The data of the other members vouches for a reinstalled host, also while they are down.
-mv $data former
-etcd-rs-utl deploy prod
-stop_hosts
-reinstall 127.0.0.11
-accepts prod a
-mv $data own && mv former $data
-refuses_data prod a
+# A restore must have been for this member. After a start, only the token in its id shows that.
+restore() { # URL FLAG...
+    rm -r $data
+    etcd-rs-utl snapshot restore saved.db --data-dir $data --name a --initial-advertise-peer-urls "$1" \
+        --initial-cluster "a=$1" "${@:2}"
+}
+restore https://127.0.0.12:2380
+refuses_data check next
+restore $url
+check next
+touch $data/member/LOG_DIR
+refuses_data check next
+restore $url --initial-cluster-token "$(sed -n 's/^ETCD_INITIAL_CLUSTER_TOKEN=//p' next/a/etcd-rs.env)"
+touch $data/member/LOG_DIR
+check next
+refuses_data check trial

@@ -1,8 +1,17 @@
 # Regression: a host that was locked out by the manual's steps could still write as root. This runs those steps.
 . "$ROOT/crates/dev/e2e/tests/setup/three_members.sh"
 
-etcd-rs-utl deploy prod
-# The host has run the backup, and has kept the files of root from that deploy.
+rm -r prod/c hosts/127.0.0.13
+etcd-rs-utl init prod
+. prod/root/env
+install_on 127.0.0.11 prod/a --copy
+install_on 127.0.0.12 prod/b --copy
+for address in 127.0.0.1{1,2}; do on "$address" 'systemctl start etcd-rs'; done
+for host in hosts/*; do wait_until grep -q 'ready to serve' "$host/units/etcd-rs.log"; done
+on 127.0.0.11 'systemctl start etcd-rs-backup'
+wait_until eval 'etcd-rs-ctl backup list share | grep revisions'
+
+# The host runs the backup, and has kept the files of root from a deploy.
 cp -r hosts/127.0.0.11/etc/etcd-rs kept
 cp prod/root/client.{crt,key} kept/
 as_host() { # CERTIFICATE ARGUMENT...
@@ -31,7 +40,7 @@ awk '/^## Lock out a host/ { section = 1 } block && /^```/ { exit } block; secti
 etcd-rs-utl deploy prod --yes
 
 opens 2379 ca prod/root/client
-opens 2380 peer-ca prod/c/peer
+opens 2380 peer-ca prod/b/peer
 for certificate in server backup-client client; do
     if opens 2379 ca kept/$certificate; then exit 1; fi
 done

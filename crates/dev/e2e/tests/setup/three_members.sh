@@ -23,6 +23,11 @@ all_run_with() { # VARIABLE=VALUE
     for pid in hosts/*/units/etcd-rs.pid; do grep -qxzF "$1" "/proc/$(<"$pid")/environ"; done
 }
 
+# Runs the script `install` of a member's directory on a host, which costs much less than a deploy.
+install_on() { # ADDRESS DIRECTORY [ARGUMENT]
+    rm -rf "hosts/$1/home/member" && cp -rL "$2" "hosts/$1/home/member" && on "$1" "member/install ${3:-}"
+}
+
 # Prints a certificate with the key and the names of a member's own.
 reissue() { # FILE CA USAGE DAYS
     openssl x509 -in "$1" -x509toreq -key "${1%.crt}.key" |

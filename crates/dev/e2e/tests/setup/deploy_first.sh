@@ -10,7 +10,7 @@ for directory in trial next; do etcd-rs-utl init $directory a=127.0.0.11,127.0.0
 
 # Regression: beside another server, the unit kept restarting, and took the port later. Another address is no obstacle.
 beside() { # ADDRESS:PORT COMMAND...
-    etcd-rs gateway start --endpoints=127.0.0.9:9 --listen-addr="$1" 2>/dev/null &
+    setpriv --pdeathsig KILL etcd-rs gateway start --endpoints=127.0.0.9:9 --listen-addr="$1" 2>/dev/null &
     wait_until eval "ss -Hltnp | grep pid=$!,"
     "${@:2}"
     kill $!

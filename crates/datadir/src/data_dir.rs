@@ -18,14 +18,14 @@ use crate::{MemberRecord, unfinished};
 const FORMAT: u32 = 1;
 
 /// If this file exists, the member has diverged and its data must not be served. It contains the reason.
-const DIVERGED: &str = "DIVERGED";
+pub(crate) const DIVERGED: &str = "DIVERGED";
 
 /// Exists from a start with `--force-new-cluster` until the next start without it.
 const FORCED: &str = "FORCED";
 
 /// Contains the location of the log, and exists once the log was created. So a missing log can be
 /// distinguished from one that does not exist yet.
-const LOG: &str = "LOG_DIR";
+pub(crate) const LOG: &str = "LOG_DIR";
 
 /// etcd first creates a directory with this name. Here it is a file, so that an etcd started on this data by
 /// mistake fails instead of creating an empty cluster beside it, or replacing the log in `--wal-dir`.

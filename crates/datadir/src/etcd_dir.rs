@@ -12,6 +12,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File, TryLockError};
+use std::io::BufReader;
 use std::path::{Path, PathBuf};
 
 use boltdb::Reader;
@@ -23,6 +24,7 @@ use crate::error::{Error, Result};
 use crate::etcd_entry::{Meaning, MemberChange, StoreChange, read};
 use crate::etcd_members::Members;
 use crate::import::each;
+use crate::takeover::entry_file;
 use crate::{MemberRecord, data_dir};
 
 /// An examined and locked data directory.
@@ -57,7 +59,11 @@ pub(crate) struct EtcdDir {
     /// The members and the v2 store as of the last snapshot file, or else the members in the database.
     snapshot: Members,
     log_dir: PathBuf,
-    _lock: File,
+    /// The commit index in the log.
+    commit: u64,
+    /// A file with the entries that replace those after the [base](Self::base).
+    continuation: Option<PathBuf>,
+    pub(crate) lock: File,
 }
 
 /// `etcdserverpb.Metadata`, the metadata of the log.
@@ -155,7 +161,9 @@ impl EtcdDir {
             is_just_restored: survey.state.term == 1 && survey.snapshot > 0 && survey.snapshot == survey.last,
             snapshot,
             log_dir,
-            _lock: lock,
+            commit: survey.state.commit,
+            continuation: None,
+            lock,
         })
     }
 
@@ -164,7 +172,46 @@ impl EtcdDir {
     /// # Errors
     /// The log cannot be read.
     pub(crate) fn entries(&self) -> Result<LogEntries> {
-        LogEntries::open(&self.log_dir, self.applied, self.last)
+        self.entries_after(self.applied, self.last)
+    }
+
+    /// Returns the committed entries after `after`, and uncommitted ones up to `through`.
+    pub(crate) fn entries_after(&self, after: u64, through: u64) -> Result<LogEntries> {
+        let Some(path) = &self.continuation else { return LogEntries::open(&self.log_dir, after, through) };
+        let file = File::open(path).map_err(Error::io(format!("open {}", path.display())))?;
+        let mut entries = match after < self.base() {
+            true => LogEntries::open(&self.log_dir, after, through)?,
+            false => LogEntries { log: None, rest: Vec::new().into_iter(), through, continuation: None },
+        };
+        entries.continuation =
+            Some(Continuation { file: BufReader::new(file), base: self.base(), last: after });
+        Ok(entries)
+    }
+
+    /// The last entry that needs no other member: it is in the database, and in a snapshot or in the committed log.
+    pub(crate) fn base(&self) -> u64 {
+        self.commit.max(self.snapshot.index).min(self.applied)
+    }
+
+    /// Takes all entries after the [base](Self::base) from the [file](entry_file) of a log that ends with entry `last`.
+    ///
+    /// # Errors
+    /// That log ends too early, or changes the members beyond what this member knows.
+    pub(crate) fn continue_with(&mut self, entries: &Path, last: u64, term: u64) -> Result<()> {
+        let committed = self.commit.max(self.applied);
+        if last < committed {
+            return Err(Error::DataDir(format!(
+                "this member has committed entry {committed}, but the most up-to-date log ends with entry {last}"
+            )));
+        }
+        (self.continuation, self.last, self.left_out, self.term) = (Some(entries.to_owned()), last, 0, term);
+        let mut entries = self.entries_after(committed, last)?;
+        while let Some(entry) = entries.next()? {
+            if entry.kind != i32::from(EntryKind::Normal) {
+                return Err(Error::DataDir(format!("entry {} of the log changes the members", entry.index)));
+            }
+        }
+        Ok(())
     }
 
     /// Rebuilds the store in which etcd up to 3.5 keeps the keys of the v2 API, as of the last entry to
@@ -175,7 +222,7 @@ impl EtcdDir {
     pub(crate) fn v2_store(&self) -> Result<v2::Replay> {
         let mut members = self.snapshot.clone();
         let mut store = members.v2_store()?;
-        let mut entries = LogEntries::open(&self.log_dir, self.snapshot.index, self.last)?;
+        let mut entries = self.entries_after(self.snapshot.index, self.last)?;
         while let Some(entry) = entries.next()? {
             match StoreChange::of(&entry)? {
                 StoreChange::Request(request) => {
@@ -349,6 +396,17 @@ pub(crate) struct LogEntries {
     log: Option<Log>,
     rest: std::vec::IntoIter<Entry>,
     through: u64,
+    continuation: Option<Continuation>,
+}
+
+/// The entries of another member, which follow this member's entries.
+#[derive(Debug)]
+struct Continuation {
+    file: BufReader<File>,
+    /// The last entry to take from this member.
+    base: u64,
+    /// The last entry that was returned.
+    last: u64,
 }
 
 impl LogEntries {
@@ -356,7 +414,7 @@ impl LogEntries {
     /// to `through`.
     fn open(dir: &Path, after: u64, through: u64) -> Result<Self> {
         let log = Some(Log::new(wal::Reader::open(dir, after + 1)?, after));
-        Ok(Self { log, rest: Vec::new().into_iter(), through })
+        Ok(Self { log, rest: Vec::new().into_iter(), through, continuation: None })
     }
 
     /// Returns the next entry.
@@ -364,6 +422,27 @@ impl LogEntries {
     /// # Errors
     /// The log cannot be read.
     pub(crate) fn next(&mut self) -> Result<Option<Entry>> {
+        let Some(Continuation { file, base, last }) = &mut self.continuation else { return self.next_own() };
+        if *last >= self.through {
+            return Ok(None);
+        }
+        *last += 1;
+        let index = *last;
+        let entry = if index <= *base {
+            self.next_own()?
+        } else {
+            loop {
+                match entry_file::read(file).map_err(Error::io("read the entries of another member"))? {
+                    Some(entry) if entry.index < index => {}
+                    entry => break entry,
+                }
+            }
+        };
+        let missing = || Error::DataDir(format!("no log has entry {index}; a member may lag far behind"));
+        entry.filter(|entry| entry.index == index).map(Some).ok_or_else(missing)
+    }
+
+    fn next_own(&mut self) -> Result<Option<Entry>> {
         if let Some(log) = &mut self.log {
             if let Some(entry) = log.next_committed()? {
                 return Ok(Some(entry));

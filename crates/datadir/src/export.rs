@@ -63,7 +63,7 @@ fn alarms(view: &dyn ReadTx) -> Result<SortedRecords> {
     Ok(alarms)
 }
 
-fn members(view: &dyn ReadTx) -> Result<Vec<MemberRecord>> {
+pub(crate) fn members(view: &dyn ReadTx) -> Result<Vec<MemberRecord>> {
     let mut members = Vec::new();
     each_in_table(view, Table::Member, |_, value| {
         let member = Member::decode(value)

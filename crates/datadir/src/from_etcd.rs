@@ -118,7 +118,8 @@ impl Migration {
         let kept = founder.with_ids_of(ClusterId::new(source.cluster_id), &source.members);
         let founder = kept.as_ref().unwrap_or(founder);
         let identity = founder.identity;
-        let write = async |state: &Path| replay(source, founder, state, progress).await;
+        let write =
+            async |state: &Path| replay(source, founder, state, progress, 0, &mut |_, _, _| Ok(())).await;
         let revision = founder.place(&self.data_dir, None, write).await?;
         Ok(Migrated {
             revision,
@@ -183,19 +184,27 @@ fn check_apart(source: &Path, data_dir: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Writes the state and applies the entries of the log. Returns the revision.
-async fn replay(
+/// Sees a state after the last entry, and the v2 keys that are added next.
+type Inspect<'a> = dyn FnMut(&mvcc::Reader, &dyn Backend, &v2::Replay) -> Result<()> + Send + 'a;
+
+/// Writes the state and applies the entries of the log. Returns the revision. `salt` changes the first rolling hash.
+pub(crate) async fn replay(
     source: &EtcdDir,
     founder: &Founder,
     state: &Path,
     progress: &mut (dyn FnMut(u64, u64) + Send),
+    salt: u64,
+    inspect: &mut Inspect<'_>,
 ) -> Result<i64> {
     let identity = founder.identity;
     let (disk, _) = import::create(state, &source.database, None, &[])?;
     let backend = Arc::clone(&disk) as Arc<dyn Backend>;
     let machine = open_for_replay(Arc::clone(&backend), identity)?;
-    let applied = apply_log(source, machine, progress).await?;
+    let reader = apply_log(source, machine, progress).await?;
     let store = source.v2_store()?;
+    inspect(&reader, &*backend, &store)?;
+    let applied = (reader.revision(), reader.keys());
+    drop(reader);
     let (revision, keys) = if store.is_empty() { applied } else { v2_keys::add(&store, identity, backend)? };
     let mut members = ever_known(&source.database)?;
     members.insert(source.member.id);
@@ -203,16 +212,16 @@ async fn replay(
     let mut tx = disk.begin();
     AppliedMeta::forget(&mut tx);
     disk.commit(tx)?;
-    founder.precede(&*disk, source.term, revision, keys, source.last ^ founder.members_hash())?;
+    founder.precede(&*disk, source.term, revision, keys, source.last ^ founder.members_hash() ^ salt)?;
     Ok(revision)
 }
 
-/// Applies the entries of the log. Returns the revision and the number of keys.
+/// Applies the entries of the log. Returns the keys.
 async fn apply_log(
     source: &EtcdDir,
     mut machine: StateMachine,
     progress: &mut (dyn FnMut(u64, u64) + Send),
-) -> Result<(i64, u64)> {
+) -> Result<mvcc::Reader> {
     let state = Arc::clone(machine.state());
     compact(machine.interrupted_compaction())?;
     let passwords = Passwords::new(auth::DEFAULT_BCRYPT_COST)?;
@@ -241,7 +250,7 @@ async fn apply_log(
         }
     }
     progress(total, total);
-    Ok((state.reader.revision(), state.reader.keys()))
+    Ok(state.reader.clone())
 }
 
 /// Deletes the records of compactions. No clients are served, so there are no pauses.

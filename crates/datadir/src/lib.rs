@@ -7,6 +7,7 @@
 //! | [`Migration`] | creates a directory from that of a stopped etcd |
 //! | [`standby`] | creates the state of a standby from a snapshot of its source |
 //! | [`StoppedMember`] | reads the directory of a stopped etcd-rs |
+//! | [`takeover`] | replaces the data of etcd by that of etcd-rs in the same directory, or the reverse |
 //! | [`write_snapshot`] | writes a state in etcd's format |
 //!
 //! Logs are replayed by the [state machine](StateMachine) of the server, so no member is started.
@@ -51,6 +52,7 @@ mod restore;
 mod selection;
 pub mod standby;
 mod stopped;
+pub mod takeover;
 mod unfinished;
 mod v2_keys;
 mod verify;

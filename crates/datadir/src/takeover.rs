@@ -1,0 +1,16 @@
+//! The files of a takeover, in which all members replace etcd's data by that of etcd-rs, or the reverse in a rollback.
+//!
+//! A [`Layout`] moves the directories. [`LockedEtcd`] and [`LockedEtcdRs`] read the data that is replaced. The server has the
+//! protocol between the members.
+
+mod digest;
+pub(crate) mod entry_file;
+mod layout;
+mod locked_etcd;
+mod locked_etcd_rs;
+pub(crate) mod record;
+
+pub use self::layout::{Contents, Layout};
+pub use self::locked_etcd::{EtcdLock, LockedEtcd, SourceLog};
+pub use self::locked_etcd_rs::{LockedEtcdRs, flushed_members};
+pub use self::record::{Record, Store};

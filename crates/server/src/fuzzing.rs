@@ -5,6 +5,7 @@ pub use crate::cluster::join_call::join_call;
 pub use crate::config::flags::fuzzing::{config_file, flags};
 pub use crate::http::fuzzing::{gateway, websocket};
 pub use crate::services::fuzzing::{frame, request, timeout};
+pub use crate::startup::takeover::status::takeover_status;
 
 #[cfg(test)]
 mod tests {
@@ -20,5 +21,6 @@ mod tests {
         testing::smoke::run("server_config_file", config_file);
         testing::smoke::run("server_timeout", timeout);
         testing::smoke::run("server_join_call", join_call);
+        testing::smoke::run("server_takeover_status", takeover_status);
     }
 }

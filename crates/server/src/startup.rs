@@ -13,6 +13,7 @@ mod sole_member;
 mod start;
 mod starting;
 pub(crate) mod systemd;
+pub(crate) mod takeover;
 mod tasks;
 mod temporary;
 mod threads;

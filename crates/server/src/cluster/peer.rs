@@ -20,7 +20,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
 pub(crate) use empty_port::EmptyPort;
-pub(crate) use http::{CLUSTER_ID, EARLIER_REQUEST};
+pub(crate) use http::{CLUSTER_ID, EARLIER_REQUEST, TAKEOVER};
 
 use crate::cluster::membership::joining::JoinHandler;
 use crate::error::Result;
@@ -51,6 +51,8 @@ pub(crate) struct PeerSource {
     pub(crate) initial: Vec<MemberRecord>,
     /// A restore request that is older than the data, although the cluster id lacks its number; or 0.
     pub(crate) earlier_request: u64,
+    /// The attempt of a takeover that has created the data. A member that has missed the decision learns it here.
+    pub(crate) takeover: Option<u64>,
     pub(crate) request_timeout: Duration,
 }
 

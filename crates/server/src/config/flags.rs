@@ -91,6 +91,15 @@ pub fn settings_from_process() -> Result<(Config, StartupNotices), ExitCode> {
     }
 }
 
+/// Like [`settings_from_process`], but prints nothing. `None` if the arguments ask for the help or the version.
+pub(crate) fn config_from_process() -> Option<Result<Config, String>> {
+    match environment().and_then(|environment| parse(arguments()?.into_iter(), &environment)) {
+        Ok(Parsed::Config(config, _)) => Some(Ok(*config)),
+        Ok(Parsed::Say(_)) => None,
+        Err(refusal) => Some(Err(refusal.text)),
+    }
+}
+
 /// Parses the arguments and the variables of another process. It prints nothing.
 ///
 /// # Errors
@@ -377,6 +386,10 @@ impl Given {
 
 const CONFIG_FILE: &str = "ETCD_CONFIG_FILE";
 
+/// These have no flags, because etcd gets the same arguments.
+pub(crate) const TAKEOVER_VARIABLES: [&str; 3] =
+    ["ETCD_TAKEOVER_FROM", "ETCD_TAKEOVER_DELAY", "ETCD_TAKEOVER_TO"];
+
 /// Returns the name of a flag's environment variable.
 fn variable_name(flag: &str) -> String {
     format!("ETCD_{}", flag.to_uppercase().replace('-', "_"))
@@ -408,7 +421,8 @@ fn apply_variables(
         given.add(flag, value);
         notices.push(StartupNotice::Used { name, value: shown });
     }
-    let known: Vec<String> = table::all().map(|flag| variable_name(flag.name)).collect();
+    let mut known: Vec<String> = table::all().map(|flag| variable_name(flag.name)).collect();
+    known.extend(TAKEOVER_VARIABLES.map(str::to_owned));
     for (name, _) in environment.iter().filter(|(name, _)| !known.contains(name) && name != CONFIG_FILE) {
         notices.push(StartupNotice::Unrecognized(name.clone()));
     }

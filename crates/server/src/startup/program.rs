@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 use resources::ThreadBudget;
 
-use super::{Server, threads};
+use super::{Server, takeover, threads};
 use crate::config::flags;
 use crate::config::logging::{self, FATAL};
 
@@ -17,6 +17,9 @@ pub fn main() -> ExitCode {
     #[cfg(feature = "program")]
     if let Some(launch) = proxy::from_process() {
         return run_proxy(launch);
+    }
+    if let Some(code) = takeover::run() {
+        return code;
     }
     let (config, notices) = match flags::settings_from_process() {
         Ok(parsed) => parsed,

@@ -9,6 +9,7 @@ use api::etcdserverpb::Member;
 use api::internal::MembersKeep;
 use backend::{Backend, DiskBackend, Size};
 use datadir::data_dir::private_dir;
+use datadir::takeover::Layout;
 use datadir::{DataDir, Origin};
 use raftlog::{Dial, MemoryLog, Node};
 use resources::MemoryLimits;
@@ -249,6 +250,7 @@ async fn open_log(
     let membership = Membership::new(&config, Arc::clone(&member), node.clone());
     peer_handler.connect(Arc::clone(&membership));
     let founders = founders(&config, &origin, &member);
+    let layout = Layout { data_dir: config.data_dir.clone(), wal_dir: None };
     peers.serve(peer::PeerSource {
         member: Arc::clone(&member),
         node: node.clone(),
@@ -257,6 +259,7 @@ async fn open_log(
         replayed: node.status().committed.map(|committed| committed.index),
         initial: origin.members,
         earlier_request: origin.earlier_request,
+        takeover: layout.finished().map(|record| record.attempt),
         request_timeout: config.request_timeout(),
     });
     let initialized = data_dir.initialized;

@@ -20,7 +20,7 @@ fn send_ready(socket: &OsStr) -> io::Result<()> {
 }
 
 /// A name that begins with `@` is in the abstract namespace, which only Linux has; others are paths.
-fn address(socket: &OsStr) -> io::Result<SocketAddr> {
+pub(super) fn address(socket: &OsStr) -> io::Result<SocketAddr> {
     #[cfg(target_os = "linux")]
     if let Some(name) = socket.as_encoded_bytes().strip_prefix(b"@") {
         use std::os::linux::net::SocketAddrExt as _;

@@ -26,6 +26,8 @@ type PeerBody = UnsyncBoxBody<Bytes, Box<dyn Error + Send + Sync>>;
 pub(crate) const CLUSTER_ID: &str = "x-etcd-cluster-id";
 /// The response header with [`PeerSource::earlier_request`].
 pub(crate) const EARLIER_REQUEST: &str = "x-etcd-rs-earlier-request";
+/// The response header with [`PeerSource::takeover`], in hexadecimal.
+pub(crate) const TAKEOVER: &str = "x-etcd-rs-takeover";
 /// The maximum size of a request body, which only contains a revision or one member as JSON.
 const BODY_BYTES_MAX: usize = 64 * 1024;
 
@@ -111,6 +113,9 @@ async fn members(source: &PeerSource) -> Response<PeerBody> {
     let mut response = json_line(members);
     if source.earlier_request > 0 {
         response.headers_mut().insert(EARLIER_REQUEST, source.earlier_request.into());
+    }
+    if let Some(Ok(attempt)) = source.takeover.map(|attempt| HeaderValue::from_str(&format!("{attempt:x}"))) {
+        response.headers_mut().insert(TAKEOVER, attempt);
     }
     response
 }

@@ -1,0 +1,18 @@
+//! The takeover: this binary runs the user's etcd as its child, until all members convert their data together.
+//!
+//! The child owns all ports while it runs, and the [parent](parent) listens only while no child runs. So the members need no
+//! further port and no client certificate. A rollback is the same [protocol](protocol), with etcd-rs as the child.
+
+mod child;
+mod conversion;
+mod etcd;
+mod obstacles;
+mod parent;
+mod peers;
+mod port;
+mod protocol;
+mod settings;
+mod start;
+pub(crate) mod status;
+
+pub(super) use self::start::run;

@@ -1,0 +1,462 @@
+//! Runs the [protocol](super::protocol) of one member: passes it what happens, and carries out its actions.
+
+use std::ops::ControlFlow;
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::sync::Arc;
+use std::time::Duration;
+
+use datadir::MemberRecord;
+use datadir::takeover::{Layout, Record, Store};
+use host::Host;
+use tokio::sync::{mpsc, watch};
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+
+use super::child::{self, Child};
+use super::conversion::{Conversion, Converted, Lock, OldData};
+use super::obstacles;
+use super::peers::Peers;
+use super::port::{Event, Ports, Shared};
+use super::protocol::{Action, Plan, Protocol, Wait, list};
+use super::status::{Answer, Stage, Status};
+use crate::config::Config;
+use crate::error::{Error, Result};
+use crate::transport::security::Security;
+
+/// How often the log repeats what a member waits for.
+pub(super) const REMINDER: Duration = Duration::from_secs(60);
+const TICK: Duration = Duration::from_millis(100);
+const OBSTACLE_CHECK: Duration = Duration::from_secs(15);
+/// etcd hands over its leadership only after it has waited 7 s for open watches.
+const CALL_PATIENCE: Duration = Duration::from_secs(8);
+const STOP_PATIENCE: Duration = Duration::from_millis(300);
+/// The time limit of a stage allows for a slow disk.
+const STAGE_MAX: Duration = Duration::from_secs(60);
+const SLOW_BYTES_PER_SECOND: u64 = 2_000_000;
+const EVENTS_MAX: usize = 1024;
+
+/// What a parent knows at its start.
+pub(super) struct Setup {
+    pub(super) config: Config,
+    pub(super) security: Security,
+    pub(super) layout: Layout,
+    /// The program that does not use the old data.
+    pub(super) target: Store,
+    pub(super) members: Vec<MemberRecord>,
+    /// The record of this member's conversion.
+    pub(super) record: Option<Record>,
+    /// etcd's tool for a restore, or an obstacle that lasts until a restart.
+    pub(super) restore_tool: std::result::Result<PathBuf, String>,
+}
+
+/// The result of work on another thread.
+enum Done {
+    Read(Result<(OldData, Lock)>),
+    Converted(Result<Converted>),
+}
+
+pub(super) struct Parent {
+    setup: Setup,
+    protocol: Protocol,
+    child: Child,
+    ports: Ports,
+    shared: Shared,
+    status: watch::Sender<Arc<Status>>,
+    record: watch::Sender<Option<Record>>,
+    events: mpsc::Receiver<Event>,
+    pollers: JoinSet<()>,
+    /// At most one piece of work. It may belong to an abandoned attempt.
+    work: JoinSet<Done>,
+    work_dir: PathBuf,
+    old_data: Option<OldData>,
+    lock: Option<Lock>,
+    began: Instant,
+    obstacle: Option<String>,
+    next_check: Instant,
+    /// A member that serves as the target while this one does not.
+    ahead: Option<u64>,
+    /// The last reason that was logged, and when.
+    logged: Option<((Option<String>, Option<Wait>), Instant)>,
+}
+
+impl Parent {
+    pub(super) fn new(setup: Setup, mut protocol: Protocol, child: Child) -> Self {
+        protocol.set_members(Some(setup.members.iter().map(|member| member.id).collect()));
+        let (status, record) = (watch::Sender::default(), watch::Sender::new(setup.record.clone()));
+        let (sender, events) = mpsc::channel(EVENTS_MAX);
+        Self {
+            shared: Shared { status: status.subscribe(), events: sender, offered: Arc::default() },
+            setup,
+            protocol,
+            child,
+            ports: Ports::default(),
+            status,
+            record,
+            events,
+            pollers: JoinSet::new(),
+            work: JoinSet::new(),
+            work_dir: PathBuf::new(),
+            old_data: None,
+            lock: None,
+            began: Instant::now(),
+            obstacle: None,
+            next_check: Instant::now(),
+            ahead: None,
+            logged: None,
+        }
+    }
+
+    /// Returns when the process must end. After a decision, the process starts this binary again instead.
+    pub(super) async fn run(mut self) -> ExitCode {
+        self.check_obstacles();
+        self.publish();
+        self.poll_members();
+        let mut action = None;
+        if self.stage() == Stage::Serving {
+            action = Some(Action::Serve(None));
+        } else {
+            self.listen();
+        }
+        loop {
+            if let Some(action) = action {
+                match self.act(action).await {
+                    Ok(ControlFlow::Continue(())) => {}
+                    Ok(ControlFlow::Break(())) => return self.restart().await,
+                    // The directory tells the next start how far this step got.
+                    Err(error) => {
+                        tracing::error!(%error, "a step of the takeover has failed");
+                        return ExitCode::FAILURE;
+                    }
+                }
+            } else {
+                self.log_wait();
+                tokio::select! {
+                    status = self.child.ended() => {
+                        if self.setup.target == Store::EtcdRs || self.child.is_ending || status.success() {
+                            return child::exit_like(status);
+                        }
+                        self.outlive_child();
+                    }
+                    Some(event) = self.events.recv() => self.hear(event),
+                    Some(done) = self.work.join_next() => self.take(done),
+                    () = tokio::time::sleep(TICK) => {}
+                }
+            }
+            while let Ok(event) = self.events.try_recv() {
+                self.hear(event);
+            }
+            self.check_obstacles();
+            let (now, random) = (self.began.elapsed(), Host::REAL.random().max(1));
+            action = if self.child.is_ending { None } else { self.protocol.next(now, random) };
+            self.publish();
+        }
+    }
+
+    /// A rollback must also work if etcd-rs does not.
+    fn outlive_child(&mut self) {
+        tracing::warn!("etcd-rs has failed, and this member waits for the rollback");
+        self.listen();
+        // The logs will show if this list is outdated.
+        let members = &self.setup.members;
+        let are_voters = members.iter().all(|member| !member.is_learner);
+        self.protocol.set_members(are_voters.then(|| members.iter().map(|member| member.id).collect()));
+    }
+
+    fn stage(&self) -> Stage {
+        self.protocol.status().stage
+    }
+
+    fn publish(&self) {
+        if **self.status.borrow() != *self.protocol.status() {
+            self.status.send_replace(Arc::new(self.protocol.status().clone()));
+        }
+    }
+
+    fn check_obstacles(&mut self) {
+        if self.stage() > Stage::Serving {
+            return;
+        }
+        if Instant::now() >= self.next_check {
+            let Setup { config, layout, members, target, restore_tool, .. } = &self.setup;
+            self.obstacle =
+                restore_tool.clone().and_then(|_| obstacles::now(config, layout, members, *target)).err();
+            self.next_check = Instant::now() + OBSTACLE_CHECK;
+        }
+        self.protocol.set_ready(self.obstacle.is_none() && self.work.is_empty() && !self.child.is_ending);
+    }
+
+    fn poll_members(&mut self) {
+        self.pollers = JoinSet::new();
+        let (peers, own) = (self.peers(), self.protocol.status().id);
+        let mut members = self.setup.members.clone();
+        members.sort_by_key(|member| member.id != own);
+        for member in &mut members {
+            if member.id == own {
+                member.peer_urls.extend_from_slice(&self.setup.config.listen_peer_urls);
+            } else {
+                self.pollers.spawn(peers.clone().poll(
+                    member.clone(),
+                    self.shared.clone(),
+                    self.record.subscribe(),
+                ));
+            }
+        }
+        self.pollers.spawn(peers.list(members, self.shared.clone()));
+    }
+
+    fn peers(&self) -> Peers {
+        Peers(Arc::clone(&self.setup.security.dial))
+    }
+
+    fn hear(&mut self, event: Event) {
+        let now = self.began.elapsed();
+        match event {
+            Event::Touched => self.protocol.touched(now),
+            Event::Told(status) => self.protocol.told(&status, now),
+            Event::Answered { id, asked, answer } => {
+                self.ahead = if matches!(answer, Answer::New(_)) {
+                    Some(id)
+                } else {
+                    self.ahead.filter(|it| *it != id)
+                };
+                self.protocol.answered(id, &asked, &answer, now);
+            }
+            Event::Members(members) if self.stage() == Stage::Serving => {
+                let are_voters =
+                    members.iter().all(|member| !member.is_learner && !member.client_urls.is_empty());
+                self.protocol
+                    .set_members(are_voters.then(|| members.iter().map(|member| member.id).collect()));
+                if members != self.setup.members {
+                    (self.setup.members, self.next_check) = (members, Instant::now());
+                    self.poll_members();
+                }
+            }
+            Event::Members(_) => {}
+        }
+    }
+
+    /// Breaks if the directory has changed.
+    async fn act(&mut self, action: Action) -> Result<ControlFlow<()>> {
+        let (attempt, to) =
+            (format!("{:016x}", self.protocol.status().attempt), self.setup.target.to_string());
+        match action {
+            Action::Serve(failure) => {
+                if let Some(error) = failure {
+                    tracing::warn!(
+                        attempt,
+                        error,
+                        "the attempt has failed, and this member serves as before"
+                    );
+                }
+                self.serve().await?;
+            }
+            Action::Call => {
+                tracing::info!(attempt, "stopping this member for a roll call");
+                self.child.stop(CALL_PATIENCE).await;
+                self.listen();
+            }
+            Action::Stop => {
+                tracing::info!(attempt, to, "stopping this member for the takeover");
+                self.stop().await;
+            }
+            Action::Convert(plan) => {
+                tracing::info!(attempt, source = format!("{:x}", plan.source), "converting the data");
+                self.convert(plan);
+            }
+            Action::Swap => {
+                self.setup.layout.swap()?;
+                self.protocol.swapped();
+            }
+            Action::Undo => {
+                self.setup.layout.swap()?;
+                self.setup.layout.clear_work();
+                tracing::warn!(
+                    attempt,
+                    "the attempt has found no majority, and this member serves as before"
+                );
+                return Ok(ControlFlow::Break(()));
+            }
+            Action::Finish => {
+                self.setup
+                    .layout
+                    .finish(self.record.borrow().as_ref().expect("a swap follows a conversion"))?;
+                let previous = self.setup.layout.previous().display().to_string();
+                tracing::info!(
+                    attempt,
+                    to,
+                    previous,
+                    "the takeover is complete; the old data is kept, with all its secrets"
+                );
+                return Ok(ControlFlow::Break(()));
+            }
+        }
+        Ok(ControlFlow::Continue(()))
+    }
+
+    async fn serve(&mut self) -> Result<()> {
+        // Reading holds the lock itself. A conversion has handed it over, and ends in the background.
+        if self.lock.is_none() && !self.child.is_running() {
+            drop(self.work.join_next().await);
+        }
+        (self.old_data, self.lock, *self.shared.offered.lock()) = (None, None, None);
+        self.ports.close().await;
+        self.child.start().map_err(Error::io("start the child"))?;
+        // The delay begins when the child lists the members.
+        self.protocol.set_members(None);
+        if self.work.is_empty() {
+            self.setup.layout.clear_work();
+        }
+        Ok(())
+    }
+
+    async fn stop(&mut self) {
+        self.child.stop(STOP_PATIENCE).await;
+        self.listen();
+        if let Err(error) = self.ports.hold_clients(&self.setup.config, &self.setup.security) {
+            tracing::warn!(%error, "clients are refused during the takeover");
+        }
+        let (layout, target) = (self.setup.layout.clone(), self.setup.target);
+        let seconds = obstacles::data_bytes(&layout.data_dir) / SLOW_BYTES_PER_SECOND;
+        self.protocol.stage_max = STAGE_MAX + Duration::from_secs(seconds);
+        match layout.begin_work(self.protocol.status().attempt) {
+            Ok(dir) => {
+                self.work_dir.clone_from(&dir);
+                self.work.spawn_blocking(move || Done::Read(OldData::read(&layout, target, &dir)));
+            }
+            Err(error) => self.protocol.read(Err(error.to_string())),
+        }
+    }
+
+    fn convert(&mut self, plan: Plan) {
+        let status = self.protocol.status();
+        let record = Record {
+            attempt: status.attempt,
+            target: self.setup.target,
+            member_id: status.id,
+            cluster_id: status.cluster_id,
+            new_cluster_id: status.cluster_id,
+            log_end: status.report.as_ref().expect("a member reports before it converts").log_end,
+            members: self.setup.members.clone(),
+        };
+        let conversion = Conversion {
+            layout: self.setup.layout.clone(),
+            work: self.work_dir.clone(),
+            plan,
+            record,
+            restore_tool: self.setup.restore_tool.clone().unwrap_or_default(),
+            peers: self.peers(),
+            shared: self.shared.clone(),
+        };
+        let old_data = self.old_data.take().expect("a member reads before it converts");
+        self.record.send_replace(None);
+        self.work.spawn_blocking(move || Done::Converted(conversion.run(old_data)));
+    }
+
+    fn take(&mut self, done: std::result::Result<Done, tokio::task::JoinError>) {
+        if self.stage() <= Stage::Serving {
+            drop(done);
+            self.setup.layout.clear_work();
+            return;
+        }
+        match done {
+            Ok(Done::Read(read)) => {
+                let status = self.protocol.status();
+                let report = read.and_then(|(data, lock)| {
+                    let report = data.report(status.id, status.cluster_id);
+                    (self.old_data, self.lock) = (Some(data), Some(lock));
+                    report
+                });
+                self.protocol.read(report.map_err(|error| error.to_string()));
+            }
+            Ok(Done::Converted(converted)) => {
+                let digest = converted.and_then(|Converted { path, record, digest }| {
+                    self.setup.layout.prepare(&path)?;
+                    self.record.send_replace(Some(record));
+                    Ok(digest)
+                });
+                self.protocol.converted(digest.map_err(|error| error.to_string()));
+            }
+            // In any stage, this error ends the attempt.
+            Err(error) => self.protocol.read(Err(error.to_string())),
+        }
+    }
+
+    /// Without its port, this member is silent, and the others give up.
+    fn listen(&mut self) {
+        if let Err(error) = self.ports.open(&self.setup.config, &self.setup.security, &self.shared) {
+            tracing::warn!(%error, "cannot listen for the other members of the takeover");
+        }
+    }
+
+    async fn restart(mut self) -> ExitCode {
+        // The new program would not see a signal that has arrived meanwhile.
+        if let Ok(status) = tokio::time::timeout(Duration::from_millis(1), self.child.ended()).await {
+            return child::exit_like(status);
+        }
+        self.ports.close().await;
+        child::restart(&[])
+    }
+
+    /// Logs what this member waits for, when that changes, and once a minute.
+    fn log_wait(&mut self) {
+        let (now, target) = (self.began.elapsed(), self.setup.target);
+        let reason = match (self.stage(), self.ahead) {
+            (Stage::Swapped, _) => {
+                (self.protocol.overdue_votes(now).map(|ids| undecided(&ids, target)), None)
+            }
+            (Stage::Serving, Some(id)) => (Some(stranded(id, target)), None),
+            (Stage::Serving, None) if self.obstacle.is_some() => (self.obstacle.clone(), None),
+            (Stage::Serving, None) => (None, self.protocol.wait(now)),
+            _ => return,
+        };
+        if self.logged.as_ref().is_some_and(|(logged, at)| *logged == reason && at.elapsed() < REMINDER) {
+            return;
+        }
+        let to = target.to_string();
+        match &reason {
+            (Some(reason), _) => tracing::warn!(to, reason, "the takeover is held back"),
+            (None, Some(Wait::Delay(due))) => {
+                let in_seconds = due.saturating_sub(now).as_secs();
+                tracing::info!(
+                    to,
+                    in_seconds,
+                    "all members are ready, and the takeover begins after the delay"
+                );
+            }
+            (None, Some(wait)) => tracing::info!(to, reason = describe(wait), "the takeover waits"),
+            (None, None) => {}
+        }
+        self.logged = Some((reason, Instant::now()));
+    }
+}
+
+fn describe(wait: &Wait) -> String {
+    match wait {
+        Wait::Members => "all members must be voters that have started".to_owned(),
+        Wait::Ready(ids) => format!(
+            "these members are not known to be ready: {}. Replace them; if they are replaced, read their logs and restart them",
+            list(ids.iter().copied())
+        ),
+        Wait::Answers(ids) => {
+            format!("these members do not answer: {}. Start or remove them", list(ids.iter().copied()))
+        }
+        Wait::Restart => "an attempt has failed. Remove the cause, and restart one member".to_owned(),
+        Wait::Delay(_) => "the delay has not ended".to_owned(),
+    }
+}
+
+fn undecided(missing: &str, target: Store) -> String {
+    let old = if target == Store::Etcd { Store::EtcdRs } else { Store::Etcd };
+    format!(
+        "this member waits for the votes of these members: {missing}. Start them. If they are lost, restart this member with \
+         ETCD_TAKEOVER_TO={old}"
+    )
+}
+
+fn stranded(id: u64, target: Store) -> String {
+    format!(
+        "member {id:x} serves as {target}. Unless this member follows it within a minute, remove this member from the cluster, \
+         move its data directory aside, and add it again"
+    )
+}

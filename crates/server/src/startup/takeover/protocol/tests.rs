@@ -1,0 +1,95 @@
+//! Runs the protocol in a seeded simulation. `TAKEOVER_SEEDS=1000000` runs more seeds, and `TAKEOVER_SEED=N` only that one.
+
+mod world;
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use self::world::{Bug, World};
+use super::{Action, Answer, Protocol, Report, Stage, Status, Wait, plan};
+
+fn variable(name: &str) -> Option<u64> {
+    std::env::var(name).ok().map(|value| value.parse().unwrap())
+}
+
+#[test]
+fn one_store_commits_and_keeps_every_write_and_serves_after_the_faults() {
+    let all = || 0..variable("TAKEOVER_SEEDS").unwrap_or(400);
+    let seeds = variable("TAKEOVER_SEED").map_or_else(all, |seed| seed..seed + 1);
+    let (is_sweep, mut seen) = (seeds.end - seeds.start >= 400, BTreeSet::new());
+    for seed in seeds {
+        seen.extend(World::run(seed, None).unwrap_or_else(|why| panic!("seed {seed}: {why}")));
+    }
+    for path in ["finished", "undone", "followed", "gave up", "started undecided", "recalled"] {
+        assert!(seen.contains(path) || !is_sweep, "no seed has reached the path: {path}");
+    }
+}
+
+#[test]
+fn the_simulation_finds_planted_bugs() {
+    for bug in Bug::ALL {
+        let found = (0..4_000).find_map(|seed| Some((seed, World::run(seed, Some(bug)).err()?)));
+        println!("{bug:?}: {found:?}");
+        assert!(found.is_some(), "{bug:?}");
+    }
+}
+
+const DELAY: Duration = Duration::from_secs(600);
+
+fn status(id: u64, stage: Stage) -> Status {
+    Status { id, stage, ready: BTreeSet::from([id]), ..Status::default() }
+}
+
+/// Member 1 of three, which has been greeted by the others at time 0.
+fn greeted() -> Protocol {
+    let mut protocol = Protocol::new(status(1, Stage::Serving), DELAY, None);
+    protocol.set_members(Some(BTreeSet::from([1, 2, 3])));
+    for id in [2, 3] {
+        protocol.told(&status(id, Stage::Greeting), Duration::ZERO);
+    }
+    assert_eq!(protocol.next(Duration::ZERO, 7), None);
+    protocol
+}
+
+fn next_with(protocol: &mut Protocol, answering: &[u64], now: Duration) -> Option<Action> {
+    for id in answering {
+        protocol.answered(*id, &Status::default(), &Answer::Old, now);
+    }
+    protocol.next(now, 7)
+}
+
+#[test]
+fn a_roll_call_needs_the_whole_delay_and_an_answer_of_each_member() {
+    assert_eq!(next_with(&mut greeted(), &[2, 3], DELAY), Some(Action::Call));
+    assert_eq!(next_with(&mut greeted(), &[2, 3], DELAY / 2), None);
+    assert_eq!(next_with(&mut greeted(), &[2], DELAY), None);
+    let mut restarted = greeted();
+    restarted.told(&status(3, Stage::Greeting), DELAY / 2);
+    assert_eq!(next_with(&mut restarted, &[2, 3], DELAY), None);
+    let mut with_learner = greeted();
+    with_learner.set_members(None);
+    assert_eq!(next_with(&mut with_learner, &[2, 3], DELAY), None);
+}
+
+#[test]
+fn a_failed_roll_call_forgets_the_absent_member() {
+    let mut protocol = greeted();
+    next_with(&mut protocol, &[2, 3], DELAY).unwrap();
+    protocol.told(&Status { attempt: 7, ..status(2, Stage::Present) }, DELAY);
+    assert_eq!(protocol.next(DELAY, 8), None);
+    assert!(matches!(protocol.next(2 * DELAY, 8), Some(Action::Serve(Some(why))) if why.ends_with(": 3")));
+    assert_eq!(protocol.wait(3 * DELAY), Some(Wait::Ready(BTreeSet::from([3]))));
+}
+
+#[test]
+fn other_voters_or_another_life_in_a_log_end_the_attempt() {
+    let report = |members: &[u64], life: &[(u64, u64)]| Report {
+        members: members.iter().copied().collect(),
+        life: life.iter().copied().collect(),
+        ..Report::default()
+    };
+    let beside = |other| plan(&[1, 2].into(), &[(1, report(&[1, 2], &[(1, 5), (2, 6)])), (2, other)].into());
+    beside(report(&[1, 2], &[(2, 6)])).unwrap();
+    beside(report(&[1, 2], &[(2, 9)])).unwrap_err();
+    beside(report(&[1, 2, 3], &[])).unwrap_err();
+}

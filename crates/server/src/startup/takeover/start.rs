@@ -1,0 +1,287 @@
+//! Decides by the data directory how a member with `ETCD_TAKEOVER_FROM` starts.
+//!
+//! | directory | the member |
+//! |---|---|
+//! | of etcd-rs | starts as without the variables, or as a parent of etcd-rs if `ETCD_TAKEOVER_TO` is `etcd` |
+//! | of etcd | starts as a parent of etcd; a directory that etcdutl has just restored is converted, as without the variables |
+//! | swapped | waits for the decision of its attempt |
+//! | empty | runs the program that its peers run |
+//!
+//! No line of this log has the level `fatal`, because some start scripts delete the data after such a line.
+
+use std::process::ExitCode;
+use std::sync::Arc;
+use std::time::Duration;
+
+use datadir::MemberRecord;
+use datadir::takeover::{Contents, Layout, LockedEtcd, Record, Store, flushed_members};
+use futures_util::future::join_all;
+use tokio::time::Instant;
+
+use super::child::{self, Child};
+use super::etcd::Etcd;
+use super::obstacles;
+use super::parent::{Parent, REMINDER, Setup};
+use super::peers::{Found, Peers, Running};
+use super::protocol::{Prepared, Protocol};
+use super::settings::{Settings, named_data_dirs};
+use super::status::{Stage, Status};
+use crate::cluster::bootstrap::InitialCluster;
+use crate::config::flags::{self, TAKEOVER_VARIABLES};
+use crate::config::{ClusterState, Config, LogOutput, logging};
+use crate::transport::security::Security;
+
+/// A rollback only waits until the last member has started.
+const ROLLBACK_DELAY: Duration = Duration::from_secs(1);
+const RETRY: Duration = Duration::from_millis(500);
+
+/// The error ends the process.
+type Outcome = Result<ExitCode, String>;
+
+/// Runs this process as a parent. Returns `None` if it is an ordinary member.
+pub(crate) fn run() -> Option<ExitCode> {
+    let settings = Settings::of_process()?;
+    let start = flags::config_from_process()?.map(|config| {
+        let layout = Layout { data_dir: config.data_dir.clone(), wal_dir: config.wal_dir.clone() };
+        (layout.contents(), config, layout)
+    });
+    if matches!(start, Ok((Ok(Contents::Data(Store::EtcdRs)), ..))) && settings.target == Ok(Store::EtcdRs) {
+        return None;
+    }
+    // etcd would fail on this directory with a fatal line.
+    if start.is_err() && named_data_dirs().iter().any(|dir| dir.join("member/FORMAT").exists()) {
+        return None;
+    }
+    let mut log = start.as_ref().map(|(_, config, _)| config.clone()).unwrap_or_default();
+    // Only the child may rotate a file.
+    if std::mem::take(&mut log.enable_log_rotation) {
+        log.log_outputs = vec![LogOutput::Stderr];
+    }
+    // After an error, the log goes to standard error.
+    drop(logging::init(&log));
+    let running = Box::pin(async {
+        match start {
+            Ok((contents, config, layout)) => {
+                let contents = contents.map_err(|error| error.to_string())?;
+                Start { settings, config, layout }.run(contents).await
+            }
+            Err(why) => {
+                let why = format!("etcd-rs rejects the settings: {}", why.lines().next().unwrap_or_default());
+                only_etcd(
+                    &Etcd::examine(&settings.etcd)?,
+                    &format!("{why}. Change them, and restart this member"),
+                )
+                .await
+            }
+        }
+    });
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let outcome = runtime.map_err(|error| error.to_string()).and_then(|runtime| {
+        let outcome = runtime.block_on(running);
+        runtime.shutdown_background();
+        outcome
+    });
+    Some(outcome.unwrap_or_else(|error| {
+        tracing::error!(error, "cannot start this member");
+        ExitCode::FAILURE
+    }))
+}
+
+struct Start {
+    settings: Settings,
+    config: Config,
+    layout: Layout,
+}
+
+/// A member and its cluster, before the child runs.
+struct Known {
+    id: u64,
+    cluster_id: u64,
+    members: Vec<MemberRecord>,
+    stage: Stage,
+}
+
+impl Start {
+    async fn run(self, contents: Contents) -> Outcome {
+        let security = Security::prepare(&self.config).map_err(|error| error.to_string());
+        let is_empty = match contents {
+            Contents::Undecided(record) => return self.undecided(record, security?).await,
+            Contents::Data(Store::EtcdRs) => return self.roll_back(security).await,
+            Contents::Data(Store::Etcd) => false,
+            Contents::Empty => true,
+        };
+        let etcd = Etcd::examine(&self.settings.etcd)?;
+        let security = match security {
+            Ok(security) => security,
+            Err(why) => {
+                return only_etcd(
+                    &etcd,
+                    &format!("{why}. Correct the TLS settings, and restart this member"),
+                )
+                .await;
+            }
+        };
+        let known = if is_empty { self.know_empty(&security).await } else { self.know_etcd() };
+        match known {
+            Ok(Some(known)) => {
+                let child = new_child(&etcd)?;
+                Ok(self.parent(known, Store::EtcdRs, &etcd, security, child).run().await)
+            }
+            Ok(None) => Ok(as_ordinary_member()),
+            Err(why) => only_etcd(&etcd, &why).await,
+        }
+    }
+
+    /// `None` if the member starts as without the variables.
+    fn know_etcd(&self) -> Result<Option<Known>, String> {
+        let data =
+            LockedEtcd::open(&self.layout.data_dir, self.layout.wal_dir.as_deref()).map_err(|error| {
+                format!("etcd's data cannot be read: {error}. Restart this member once etcd serves")
+            })?;
+        let is_rolled_back = self.layout.finished().is_some();
+        if data.is_just_restored() && !is_rolled_back && self.settings.target == Ok(Store::EtcdRs) {
+            return Ok(None);
+        }
+        // A greeting would lengthen the pause of a rollback.
+        let stage = if data.is_just_restored() && is_rolled_back { Stage::Serving } else { Stage::Greeting };
+        let (id, cluster_id) = (data.identity().member_id.get(), data.identity().cluster_id.get());
+        Ok(Some(Known { id, cluster_id, members: data.members(), stage }))
+    }
+
+    /// `None` if the member starts as without the variables, so that the guards against a second cluster apply.
+    async fn know_empty(&self, security: &Security) -> Result<Option<Known>, String> {
+        const UNKNOWN: &str = "this member has started without data. Restart it once it serves";
+        let running = self.ask_peers(&Peers(Arc::clone(&security.dial))).await;
+        if running.iter().any(|peer| peer.store == Store::EtcdRs) {
+            return Ok(None);
+        }
+        if running.is_empty() {
+            return if self.settings.target == Ok(Store::EtcdRs) {
+                Ok(None)
+            } else {
+                Err(UNKNOWN.to_owned())
+            };
+        }
+        let is_own = |member: &&MemberRecord| {
+            member.peer_urls.iter().any(|url| self.config.initial_advertise_peer_urls.contains(url))
+        };
+        let known = running.into_iter().find_map(|Running { cluster_id, members, .. }| {
+            Some(Known { id: members.iter().find(is_own)?.id, cluster_id, members, stage: Stage::Greeting })
+        });
+        known.map(Some).ok_or_else(|| UNKNOWN.to_owned())
+    }
+
+    /// Returns the listed peers that serve. A member that joins waits for one, and so does a member that finds a parent.
+    async fn ask_peers(&self, peers: &Peers) -> Vec<Running> {
+        let Ok(listed) = InitialCluster::parse(&self.config.initial_cluster) else { return Vec::new() };
+        let others = listed.by_name().filter(|(name, _)| *name != self.config.name);
+        let others: Vec<Vec<String>> =
+            others.map(|(_, urls)| urls.iter().map(ToString::to_string).collect()).collect();
+        let joins = self.config.initial_cluster_state == ClusterState::Existing && !self.config.auto_join;
+        let mut reminder = Instant::now();
+        loop {
+            let (mut running, mut waits) = (Vec::new(), joins && !others.is_empty());
+            for found in join_all(others.iter().map(|urls| peers.find(urls))).await {
+                match found {
+                    Found::Running(peer) => running.push(peer),
+                    Found::Parent => waits = true,
+                    Found::Nobody => {}
+                }
+            }
+            if !running.is_empty() || !waits {
+                return running;
+            }
+            if Instant::now() >= reminder {
+                tracing::info!(
+                    "waiting for a member in --initial-cluster, to learn whether it runs etcd or etcd-rs"
+                );
+                reminder += REMINDER;
+            }
+            tokio::time::sleep(RETRY).await;
+        }
+    }
+
+    async fn roll_back(self, security: Result<Security, String>) -> Outcome {
+        let examine = || {
+            self.settings.target.clone()?;
+            let (identity, members) =
+                flushed_members(&self.layout.data_dir).map_err(|error| error.to_string())?;
+            let (id, cluster_id) = (identity.member_id.get(), identity.cluster_id.get());
+            let known = Known { id, cluster_id, members, stage: Stage::Greeting };
+            Ok::<_, String>((known, Etcd::examine(&self.settings.etcd)?, security?))
+        };
+        match examine() {
+            Ok((known, etcd, security)) => {
+                let child = Child::new(child::own_binary(), true).map_err(|error| error.to_string())?;
+                Ok(self.parent(known, Store::Etcd, &etcd, security, child).run().await)
+            }
+            Err(reason) => {
+                tracing::warn!(reason, "this member cannot take part in a rollback until its next start");
+                Ok(as_ordinary_member())
+            }
+        }
+    }
+
+    fn parent(self, known: Known, target: Store, etcd: &Etcd, security: Security, child: Child) -> Parent {
+        let (Self { settings, config, layout }, Known { id, cluster_id, members, stage }) = (self, known);
+        let restore_tool = match settings.target {
+            Ok(wanted) if wanted == target => obstacles::at_start(&config, &layout, etcd, target),
+            Ok(wanted) => {
+                Err(format!("ETCD_TAKEOVER_TO is {wanted}. Without the variable, {target} takes over"))
+            }
+            Err(why) => Err(why),
+        };
+        let is_own = |it: &Record| (it.target, it.member_id, it.cluster_id) == (target, id, cluster_id);
+        let record = layout.prepared().filter(is_own);
+        let prepared = record.as_ref().map(|it| Prepared { attempt: it.attempt, log_end: it.log_end });
+        let (is_rollback, finished) = (target == Store::Etcd, layout.finished().map_or(0, |it| it.attempt));
+        let status = Status { id, cluster_id, is_rollback, finished, stage, ..Status::default() };
+        let protocol =
+            Protocol::new(status, if is_rollback { ROLLBACK_DELAY } else { settings.delay }, prepared);
+        Parent::new(
+            Setup { config, security, layout, target, members, record, restore_tool },
+            protocol,
+            child,
+        )
+    }
+
+    async fn undecided(self, record: Record, security: Security) -> Outcome {
+        let (Self { settings, config, layout }, target, members) =
+            (self, record.target, record.members.clone());
+        let status = Status {
+            id: record.member_id,
+            cluster_id: record.cluster_id,
+            is_rollback: target == Store::Etcd,
+            attempt: record.attempt,
+            members: members.iter().map(|member| member.id).collect(),
+            ..Status::default()
+        };
+        let protocol = Protocol::undecided(status, settings.target.is_ok_and(|wanted| wanted != target));
+        // This parent neither starts its child nor converts.
+        let child = Child::new(settings.etcd, false).map_err(|error| error.to_string())?;
+        let (record, restore_tool) = (Some(record), Err(String::new()));
+        let setup = Setup { config, security, layout, target, members, record, restore_tool };
+        Ok(Parent::new(setup, protocol, child).run().await)
+    }
+}
+
+fn new_child(etcd: &Etcd) -> Result<Child, String> {
+    Child::new(etcd.path.clone(), etcd.survives_kill()).map_err(|error| error.to_string())
+}
+
+/// The log and the signals of this process are those of a parent, so the member needs a new start.
+fn as_ordinary_member() -> ExitCode {
+    child::restart(&TAKEOVER_VARIABLES)
+}
+
+/// Runs etcd without any call to other members.
+async fn only_etcd(etcd: &Etcd, reason: &str) -> Outcome {
+    let mut child = new_child(etcd)?;
+    child.start().map_err(|error| format!("start {}: {error}", etcd.path.display()))?;
+    loop {
+        tracing::warn!(reason, "the takeover is held back");
+        if let Ok(status) = tokio::time::timeout(REMINDER, child.ended()).await {
+            return Ok(child::exit_like(status));
+        }
+    }
+}

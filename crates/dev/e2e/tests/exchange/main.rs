@@ -13,6 +13,7 @@ mod migrate;
 mod quotas;
 mod records;
 mod stopped;
+mod takeover;
 mod v2;
 
 use std::fs;

@@ -258,6 +258,7 @@ pages! {
     security_commands_work: "docs/security.md"
     space_commands_work: "docs/space.md"
     standby_commands_work: "docs/standby.md"
+    takeover_commands_work: "docs/takeover.md"
     testing_commands_work: "docs/internals/testing.md"
     troubleshooting_commands_work: "docs/troubleshooting.md"
     tutorial_commands_work: "docs/tutorial.md"

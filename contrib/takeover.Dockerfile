@@ -1,0 +1,14 @@
+# Adds etcd-rs to the image of the etcd that you run; see docs/takeover.md. Build it in the unpacked tarball:
+#
+#   docker build --file share/etcd-rs/takeover.Dockerfile --build-arg ETCD_IMAGE=IMAGE --tag IMAGE.etcd-rs .
+#
+# The entrypoint, the user and etcd's tools stay as they are.
+ARG ETCD_IMAGE
+FROM $ETCD_IMAGE AS previous
+
+FROM previous
+# The path of etcd in that image.
+ARG ETCD_PATH=/usr/local/bin/etcd
+COPY --from=previous $ETCD_PATH $ETCD_PATH.previous
+COPY bin/etcd-rs $ETCD_PATH
+ENV ETCD_TAKEOVER_FROM=$ETCD_PATH.previous

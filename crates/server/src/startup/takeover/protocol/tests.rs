@@ -27,8 +27,8 @@ fn one_store_commits_and_keeps_every_write_and_serves_after_the_faults() {
 
 #[test]
 fn the_simulation_finds_planted_bugs() {
-    for bug in Bug::ALL {
-        let found = (0..4_000).find_map(|seed| Some((seed, World::run(seed, Some(bug)).err()?)));
+    for (bug, first) in Bug::ALL {
+        let found = (first..first + 4_000).find_map(|seed| Some((seed, World::run(seed, Some(bug)).err()?)));
         println!("{bug:?}: {found:?}");
         assert!(found.is_some(), "{bug:?}");
     }

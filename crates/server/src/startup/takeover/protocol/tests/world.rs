@@ -32,14 +32,15 @@ pub(super) enum Bug {
 }
 
 impl Bug {
-    pub(super) const ALL: [Self; 7] = [
-        Self::AnySource,
-        Self::NoComparison,
-        Self::TrustsConversion,
-        Self::TrustsSwap,
-        Self::FollowsBlindly,
-        Self::UndoesLate,
-        Self::ForgetsAttempt,
+    /// Each bug, and the seed at which the search for it begins. A change of the simulation only lengthens the search.
+    pub(super) const ALL: [(Self, u64); 7] = [
+        (Self::AnySource, 13),
+        (Self::NoComparison, 161),
+        (Self::TrustsConversion, 28),
+        (Self::TrustsSwap, 72),
+        (Self::FollowsBlindly, 203),
+        (Self::UndoesLate, 392),
+        (Self::ForgetsAttempt, 1),
     ];
 }
 

@@ -363,7 +363,9 @@ impl Survey {
     /// Reads the log from the entry after `applied`. If the log does not go back that far, reads it from the
     /// end of a state from a leader.
     fn of(dir: &Path, applied: u64, sent: Option<u64>) -> Result<Self> {
-        let mut reader = match (wal::Reader::open(dir, applied + 1), sent) {
+        // The file that begins after the last entry has none, and so does not show where the log ends.
+        let opened = wal::Reader::open(dir, applied).or_else(|_| wal::Reader::open(dir, applied + 1));
+        let mut reader = match (opened, sent) {
             (Err(wal::Error::Missing { .. }), Some(sent)) => wal::Reader::open(dir, sent + 1)?,
             (reader, _) => reader?,
         };

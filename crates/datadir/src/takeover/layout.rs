@@ -82,6 +82,7 @@ impl Layout {
             }
             self.finish(&record)?;
         }
+        self.clear_failed_start()?;
         Ok(if member.join("FORMAT").exists() {
             Contents::Data(Store::EtcdRs)
         } else if data_dir::has_etcd(&member) {
@@ -89,8 +90,39 @@ impl Layout {
         } else if unfinished::path(&self.data_dir).exists() {
             Contents::Data(Store::EtcdRs)
         } else {
+            self.check_side()?;
             Contents::Empty
         })
+    }
+
+    /// Removes the markers of an etcd-rs that has ended before it had an identity. They hold no data, but keep etcd out.
+    fn clear_failed_start(&self) -> Result<()> {
+        const MARKERS: [&str; 3] = ["snap", "FORMAT", "LOCK"];
+        let member = self.member();
+        let is_marker = |entry: std::io::Result<fs::DirEntry>| {
+            entry.is_ok_and(|it| it.path().is_file() && MARKERS.iter().any(|name| it.file_name() == *name))
+        };
+        if let Ok(lock) = fs::File::open(member.join("LOCK"))
+            && lock.try_lock().is_ok()
+            && fs::read_dir(&member).is_ok_and(|mut entries| entries.all(is_marker))
+        {
+            for path in MARKERS.map(|name| member.join(name)).iter().filter(|path| path.exists()) {
+                fs::remove_file(path).map_err(failed("remove", path))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Fails if the place of a conversion has something else.
+    fn check_side(&self) -> Result<()> {
+        let side = self.side();
+        if side.exists() && !side.join(PREPARED).exists() {
+            return Err(Error::DataDir(format!(
+                "{} may hold old data. Move it out of the data directory",
+                side.display()
+            )));
+        }
+        Ok(())
     }
 
     /// The record of the attempt that has created the data in use, if there is a readable one.
@@ -125,12 +157,7 @@ impl Layout {
                 ));
             }
         }
-        if self.side().exists() && !self.side().join(PREPARED).exists() {
-            return refuse(format!(
-                "{} may hold old data. Move it out of the data directory",
-                self.side().display()
-            ));
-        }
+        self.check_side()?;
         let [one, other] = ["member.probe-1", "member.probe-2"].map(|name| self.data_dir.join(name));
         let tried =
             [&one, &other].into_iter().try_for_each(fs::create_dir_all).and_then(|()| exchange(&one, &other));

@@ -46,7 +46,7 @@ impl InitialCluster {
     }
 
     /// Like [`of`](Self::of), for a member that need not be listed.
-    pub(super) async fn listed(config: &Config) -> Result<Self> {
+    pub(crate) async fn listed(config: &Config) -> Result<Self> {
         if config.name.contains([',', '=']) {
             return Err(Error::config(format!(
                 "--name={} must not contain \",\" or \"=\", which separate the members in --initial-cluster",

@@ -62,7 +62,8 @@ fn starting(port_state: &PortState, request: &Request<Incoming>) -> Response<Pee
     {
         return json_line(&empty);
     }
-    if path.starts_with(PeerService::PREFIX) {
+    // An etcd calls the second path, as during a takeover.
+    if path.starts_with(PeerService::PREFIX) || path.starts_with("/raft/stream/") {
         port_state.empty.record_call(request.headers());
     }
     text(StatusCode::SERVICE_UNAVAILABLE, "this member is starting\n")

@@ -76,6 +76,8 @@ pub(super) struct Parent {
     next_check: Instant,
     /// A member that serves as the target while this one does not.
     ahead: Option<u64>,
+    /// When etcd-rs has failed as the child, unless it has been started since.
+    failed: Option<Instant>,
     /// The last reason that was logged, and when.
     logged: Option<((Option<String>, Option<Wait>), Instant)>,
 }
@@ -103,6 +105,7 @@ impl Parent {
             obstacle: None,
             next_check: Instant::now(),
             ahead: None,
+            failed: None,
             logged: None,
         }
     }
@@ -148,19 +151,30 @@ impl Parent {
             }
             self.check_obstacles();
             let (now, random) = (self.began.elapsed(), Host::REAL.random().max(1));
-            action = if self.child.is_ending { None } else { self.protocol.next(now, random) };
+            action = if self.child.is_ending {
+                None
+            } else {
+                self.protocol.next(now, random).or_else(|| self.revive_child())
+            };
             self.publish();
         }
     }
 
     /// A rollback must also work if etcd-rs does not.
     fn outlive_child(&mut self) {
-        tracing::warn!("etcd-rs has failed, and this member waits for the rollback");
+        tracing::warn!("etcd-rs has failed, and this member waits a minute for the rollback");
+        self.failed = Some(Instant::now());
         self.listen();
         // The logs will show if this list is outdated.
         let members = &self.setup.members;
         let are_voters = members.iter().all(|member| !member.is_learner);
         self.protocol.set_members(are_voters.then(|| members.iter().map(|member| member.id).collect()));
+    }
+
+    /// Starts a failed etcd-rs again if no rollback has begun. No supervisor would, because this process lives.
+    fn revive_child(&mut self) -> Option<Action> {
+        let is_waiting = self.stage() == Stage::Serving && !self.child.is_running();
+        self.failed.take_if(|failed| is_waiting && failed.elapsed() >= REMINDER).map(|_| Action::Serve(None))
     }
 
     fn stage(&self) -> Stage {
@@ -187,7 +201,7 @@ impl Parent {
     }
 
     fn poll_members(&mut self) {
-        self.pollers = JoinSet::new();
+        (self.pollers, self.ahead) = (JoinSet::new(), None);
         let (peers, own) = (self.peers(), self.protocol.status().id);
         let mut members = self.setup.members.clone();
         members.sort_by_key(|member| member.id != own);
@@ -456,7 +470,8 @@ fn undecided(missing: &str, target: Store) -> String {
 
 fn stranded(id: u64, target: Store) -> String {
     format!(
-        "member {id:x} serves as {target}. Unless this member follows it within a minute, remove this member from the cluster, \
-         move its data directory aside, and add it again"
+        "member {id:x} runs {target}. If both still run different programs in a minute, ask each for a linearizable read. \
+         Keep the members that answer it. Remove the others from that cluster, move their data directories aside, and add \
+         them again"
     )
 }

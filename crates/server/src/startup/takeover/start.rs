@@ -173,7 +173,7 @@ impl Start {
 
     /// Returns the listed peers that serve. A member that joins waits for one, and so does a member that finds a parent.
     async fn ask_peers(&self, peers: &Peers) -> Vec<Running> {
-        let Ok(listed) = InitialCluster::parse(&self.config.initial_cluster) else { return Vec::new() };
+        let Ok(listed) = Box::pin(InitialCluster::listed(&self.config)).await else { return Vec::new() };
         let others = listed.by_name().filter(|(name, _)| *name != self.config.name);
         let others: Vec<Vec<String>> =
             others.map(|(_, urls)| urls.iter().map(ToString::to_string).collect()).collect();

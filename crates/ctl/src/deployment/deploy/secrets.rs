@@ -43,7 +43,7 @@ fn password_failure(plan: &HostPlan<'_>, census: &Census, directory: &str) -> Ou
     }
     let failure = Failure::error(format!("root has another password than the one in {path}"));
     Ok(Some(failure.with_hint(format!(
-        "The cluster keeps its password until you set the new one:\n  . {directory}/root/env\n  \
+        "The cluster keeps its password until you set the new one:\n  etcd-rs-utl init {directory}\n  . {directory}/root/env\n  \
          etcd-rs-ctl user passwd root --interactive=false <{path}"
     ))))
 }

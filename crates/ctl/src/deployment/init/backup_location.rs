@@ -88,7 +88,8 @@ impl DirectoryUpdate {
 
 fn remedy(directory: &str) -> String {
     format!(
-        "Set the location only with `etcd-rs-utl init {directory} --backup LOCATION`, and a bucket's server only in \
+        "The newest points are where the backup has written so far, so keep that location. \
+         Set it only with `etcd-rs-utl init {directory} --backup LOCATION`, and a bucket's server only in \
          {directory}/root/bucket.env. Remove those variables from all other files, and deploy."
     )
 }

@@ -211,7 +211,7 @@ impl DirectoryUpdate {
         Err(Failure::error(text).with_hint(format!(
             "Nothing was changed. {way}.\n\
              If the old hosts are lost, were never deployed, or only get new addresses, list a member's old address after \
-             its new one: NAME=NEW,OLD. A later run can drop it."
+             its new one: NAME=NEW,OLD. A later run can drop it. For members that keep their data, see \"Unreachable members\" in clustering.md."
         )))
     }
 

@@ -363,6 +363,23 @@ mod tests {
         }
     }
 
+    /// Regression: one start while the peers were down kept etcd out, and a missing `member` hid the old data beside it.
+    #[test]
+    fn a_directory_is_empty_after_a_failed_start_but_not_with_any_data() {
+        let dir = tempfile::tempdir().unwrap();
+        let layout = Layout { data_dir: dir.path().join("data"), wal_dir: None };
+        let starting = DataDir::open(&layout.data_dir).unwrap();
+        assert_eq!(layout.contents().unwrap(), Contents::Data(Store::EtcdRs));
+        drop(starting);
+        write(&layout.member().join("IDENTITY"), "1 2");
+        assert_eq!(layout.contents().unwrap(), Contents::Data(Store::EtcdRs));
+        fs::remove_file(layout.member().join("IDENTITY")).unwrap();
+        assert_eq!(layout.contents().unwrap(), Contents::Empty);
+        assert!(!layout.member().join("snap").exists(), "etcd can create its directory");
+        write(&layout.side().join("snap/db"), "database");
+        assert!(layout.contents().unwrap_err().to_string().contains("may hold old data"));
+    }
+
     #[test]
     fn a_start_completes_a_decision_and_keeps_all_old_files() {
         for target in [Store::EtcdRs, Store::Etcd] {

@@ -530,7 +530,7 @@ mod tests {
                 while compaction.run_chunk(9).unwrap() {}
                 check(&store.reader());
             });
-            drop(reader.range(&crate::RangeOptions { revision: 2, ..crate::RangeOptions::new("a", "") }));
+            drop(reader.range(&RangeOptions { revision: 2, ..RangeOptions::new("a", "") }));
             check_if_last(&reader);
         });
     }

@@ -99,10 +99,10 @@ impl Layout {
     fn clear_failed_start(&self) -> Result<()> {
         const MARKERS: [&str; 3] = ["snap", "FORMAT", "LOCK"];
         let member = self.member();
-        let is_marker = |entry: std::io::Result<fs::DirEntry>| {
+        let is_marker = |entry: io::Result<fs::DirEntry>| {
             entry.is_ok_and(|it| it.path().is_file() && MARKERS.iter().any(|name| it.file_name() == *name))
         };
-        if let Ok(lock) = fs::File::open(member.join("LOCK"))
+        if let Ok(lock) = File::open(member.join("LOCK"))
             && lock.try_lock().is_ok()
             && fs::read_dir(&member).is_ok_and(|mut entries| entries.all(is_marker))
         {
@@ -334,6 +334,7 @@ mod tests {
             Store::Etcd => (&layout.data_dir, &work),
         };
         drop(DataDir::open(ours).unwrap());
+        write(&ours.join("member/data"), "ours");
         write(&etcds.join("member/snap/db"), "database");
         if target == Store::Etcd {
             write(&work.join("member/wal/0.wal"), "new");

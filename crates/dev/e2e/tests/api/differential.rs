@@ -40,7 +40,7 @@ impl From<Status> for Answer {
 
 fn masked(header: &mut Option<pb::ResponseHeader>) {
     if let Some(header) = header {
-        (header.cluster_id, header.member_id, header.raft_term) = (0, 0, 0);
+        *header = pb::ResponseHeader { revision: header.revision, ..Default::default() };
     }
 }
 

@@ -50,6 +50,9 @@ pub(super) struct Setup {
     pub(super) restore_tool: std::result::Result<PathBuf, String>,
 }
 
+/// Why no takeover begins: an obstacle of this member, and what it waits for.
+type Reason = (Option<String>, Option<Wait>);
+
 /// The result of work on another thread.
 enum Done {
     Read(Result<(OldData, Lock)>),
@@ -79,7 +82,7 @@ pub(super) struct Parent {
     /// When etcd-rs has failed as the child, unless it has been started since.
     failed: Option<Instant>,
     /// The last reason that was logged, and when.
-    logged: Option<((Option<String>, Option<Wait>), Instant)>,
+    logged: Option<(Reason, Instant)>,
 }
 
 impl Parent {

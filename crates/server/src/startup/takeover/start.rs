@@ -63,7 +63,7 @@ pub(crate) fn run() -> Option<ExitCode> {
         match start {
             Ok((contents, config, layout)) => {
                 let contents = contents.map_err(|error| error.to_string())?;
-                Start { settings, config, layout }.run(contents).await
+                Box::pin(Start { settings, config, layout }.run(contents)).await
             }
             Err(why) => {
                 let why = format!("etcd-rs rejects the settings: {}", why.lines().next().unwrap_or_default());
@@ -105,8 +105,8 @@ impl Start {
     async fn run(self, contents: Contents) -> Outcome {
         let security = Security::prepare(&self.config).map_err(|error| error.to_string());
         let is_empty = match contents {
-            Contents::Undecided(record) => return self.undecided(record, security?).await,
-            Contents::Data(Store::EtcdRs) => return self.roll_back(security).await,
+            Contents::Undecided(record) => return Box::pin(self.undecided(record, security?)).await,
+            Contents::Data(Store::EtcdRs) => return Box::pin(self.roll_back(security)).await,
             Contents::Data(Store::Etcd) => false,
             Contents::Empty => true,
         };

@@ -167,7 +167,7 @@ fn v2() -> Vec<Row> {
 /// Sets the keys of the v2 API.
 pub(super) async fn fill_v2(session: &Session<'_>) -> Result<()> {
     let set = async |number| change(session, "PUT", &v2_key(session, number), "set").await;
-    stream::iter((0..session.set.keys).map(Ok)).try_for_each_concurrent(16, |number| set(number)).await
+    stream::iter((0..session.set.keys).map(Ok)).try_for_each_concurrent(16, set).await
 }
 
 fn v2_key(session: &Session<'_>, number: u64) -> String {

@@ -219,7 +219,7 @@ fn told<T: std::fmt::Debug>(answer: Result<tonic::Response<T>, Status>) -> Outco
     let text = format!("{:?}", answer.map_err(refusal)?.into_inner());
     let mut out = String::new();
     let mut rest = text.as_str();
-    for field in ["cluster_id: ", "member_id: ", "raft_term: "] {
+    for field in ["cluster_id: ", "member_id: ", "raft_term: ", "leader_id: "] {
         if let Some((before, behind)) = rest.split_once(field) {
             out.push_str(before);
             rest = behind.trim_start_matches(|c: char| c.is_ascii_digit());

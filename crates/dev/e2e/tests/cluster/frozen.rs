@@ -45,15 +45,14 @@ faults! {
         assert_eq!(unknown.message(), status::TIMEOUT_DUE_TO_CONNECTION_LOST.text());
     }
 
-    /// Regression: the command timed out before the member had given up on the frozen one.
-    async fn quota_set_names_a_frozen_member_and_works_once_it_responds(cluster, Shape::calm()) {
+    /// Regression: the command waited for the frozen member, and failed.
+    async fn quota_set_works_beside_a_frozen_member(cluster, Shape::calm()) {
         let leader = cluster.leader().await;
         let (asked, frozen) = (&cluster[(leader + 1) % 3], &cluster[(leader + 2) % 3]);
-        let set = ["quota", "set", "tenant/", "1MiB", "--command-timeout=5s"];
+        let set = ["quota", "set", "tenant/", "1MiB"];
         frozen.signal("STOP");
         let said = Shell::ours(asked).run(&set);
         frozen.signal("CONT");
-        assert!(said.err.contains(&format!("({}) does not respond", frozen.name())), "{}", said.err);
-        Shell::ours(asked).says(&set);
+        assert_eq!(said.out, "Quota of tenant/ set\n", "{}", said.err);
     }
 }

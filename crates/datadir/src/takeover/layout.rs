@@ -3,7 +3,7 @@
 //! ```text
 //! step       member/                     member.takeover/    who can start on member/
 //! prepare    old                         new, PREPARED       the old program
-//! swap       new, PREPARED               old                 nobody; another swap undoes this step
+//! swap       new, PREPARED               old                 neither; another swap undoes this step
 //! finish     new, TAKEOVER, previous/    (missing)           the new program
 //! ```
 //!

@@ -48,7 +48,7 @@ fn password_failure(plan: &HostPlan<'_>, census: &Census, directory: &str) -> Ou
     ))))
 }
 
-/// Fails if a host gets a new password that the cluster does not have. Without a quorum, nobody can log in.
+/// Fails if a host gets a new password that the cluster does not have. Without a quorum, each login fails.
 ///
 /// A deploy never sets the password. The file may be older than a `user passwd`, and may have leaked.
 pub(super) fn expect_new_password(plans: &[HostPlan<'_>], census: &Census, directory: &str) -> Outcome {

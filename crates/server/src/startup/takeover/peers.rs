@@ -37,7 +37,7 @@ pub(super) struct Running {
     attempt: u64,
 }
 
-/// Who responds at a peer URL.
+/// The program that responds at a peer URL.
 #[derive(Debug)]
 pub(super) enum Found {
     Nobody,

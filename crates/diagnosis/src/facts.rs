@@ -177,6 +177,8 @@ pub struct MemberFacts {
     /// The used share of the fullest quota of a prefix.
     pub fullest_prefix: f64,
     pub disk: Option<DiskSpace>,
+    /// The directory in which a takeover has left etcd's data.
+    pub previous_data: Option<String>,
     /// The memory of the keys.
     pub memory: Option<Share>,
     /// Whether it budgets for all memory of its host.

@@ -116,6 +116,7 @@ const CASES: &str = r#"
     now=1000000002 ->
     disk/missing=1 memory/used=99 -> Critical memory b; Warning disk b
     disk/snapshot_missing=1 -> Critical disk b
+    previous_data="member/previous" -> Advice disk b
     quota/used=80 -> Warning quota b
     quota/used=80 quota/limit=0 ->
     fullest_prefix=0.9 -> Warning quota b

@@ -40,12 +40,20 @@ pub(crate) async fn collect(server: &GrpcServer) -> MemberFacts {
     let (disk, memory) = (member.disk.last(), member.memory.last());
     let last_compaction = member.compactions.times.last.load(Ordering::Relaxed);
     let shared = Arc::clone(member);
+    let previous = config.data_dir.join("member/previous");
     let counting = member.host.blocking(move || {
         let machine = cgroup::machine_memory(&std::fs::read_to_string(cgroup::MEMINFO).unwrap_or_default());
         let lacks_memory_limit = machine.is_some_and(|bytes| memory.budget.has_all_of(bytes));
-        (serve::open_files(), Some(clients(&shared)), lacks_memory_limit, shared.host.cores() as f64)
+        let previous = previous.exists().then(|| previous.display().to_string());
+        (
+            serve::open_files(),
+            Some(clients(&shared)),
+            lacks_memory_limit,
+            shared.host.cores() as f64,
+            previous,
+        )
     });
-    let (open_files, clients, lacks_memory_limit, cores) = counting.await.unwrap_or_default();
+    let (open_files, clients, lacks_memory_limit, cores, previous_data) = counting.await.unwrap_or_default();
     let quota = member.quota.limit().unwrap_or(0) as f64;
     let limits = [
         ("--quota-backend-bytes", quota),
@@ -73,6 +81,7 @@ pub(crate) async fn collect(server: &GrpcServer) -> MemberFacts {
             snapshot_missing: disk.facts.snapshot_missing as f64,
             is_full: member.disk.is_scarce(),
         }),
+        previous_data,
         memory: memory
             .budget
             .limit

@@ -11,4 +11,7 @@ FROM previous
 ARG ETCD_PATH=/usr/local/bin/etcd
 COPY --from=previous $ETCD_PATH $ETCD_PATH.previous
 COPY bin/etcd-rs $ETCD_PATH
-ENV ETCD_TAKEOVER_FROM=$ETCD_PATH.previous
+# Talos and Cluster API set no variables, so a rollback can be an image, too.
+ARG TO=etcd-rs
+ARG DELAY=10m
+ENV ETCD_TAKEOVER_FROM=$ETCD_PATH.previous ETCD_TAKEOVER_TO=$TO ETCD_TAKEOVER_DELAY=$DELAY

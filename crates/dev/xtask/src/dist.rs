@@ -101,6 +101,7 @@ fn tarball(input: &Input) -> Result<Tree, String> {
         tree.file(&format!("share/man/man1/{program}.1"), 0o644, text.clone());
     }
     tree.file("share/etcd-rs/takeover.Dockerfile", 0o644, input.contrib("takeover.Dockerfile")?);
+    tree.file("share/etcd-rs/kubeadm-backup.yaml", 0o644, input.contrib("kubeadm-backup.yaml")?);
     completions(input, &mut tree, "share", "site-functions")?;
     for service in ["etcd-rs", "etcd-rs-backup"] {
         let (unit, settings) = (format!("{service}.service"), format!("{service}.env"));

@@ -19,23 +19,52 @@ etcd:
 END
 # shellcheck disable=SC2086 # A phase has two words.
 for phase in 'certs all' 'etcd local'; do "$1" init phase $phase --config kubeadm.yaml; done
-: >/etc/kubernetes/manifests/kube-apiserver.yaml
 
-# Stands for the kubelet: runs the command of the manifest, with the program of its image.
+# Stands for the kubelet: runs the command of the manifest, with etcd-rs as its image.
 kubelet() {
-    local manifest=/etc/kubernetes/manifests/etcd.yaml program=etcd
-    if [ ! -e $manifest ]; then
-        [ -z "${process[pod]:-}" ] || halt pod
-    elif [ -z "${process[pod]:-}" ]; then
-        if grep -q 'image: .*/etcd:.*-etcd-rs\.' $manifest; then program=etcd-rs; fi
-        # shellcheck disable=SC2046 # Each flag is a word.
-        serve pod $program $(sed -n 's/^ *- --/--/p' $manifest)
-    fi
+    local manifest=/etc/kubernetes/manifests/etcd.yaml
+    [ -z "${process[pod]:-}" ] || halt pod
+    # shellcheck disable=SC2046 # Each flag is a word.
+    [ ! -e $manifest ] || serve pod etcd-rs $(sed -n 's/^ *- --/--/p' $manifest)
 }
-# shellcheck disable=SC2154 # docs.sh sets `line`.
-runs() { [ "${line[pod]%% *}" = "$1" ]; }
 mv() { command mv "$@" && kubelet; }
-scp() { cp "$1" "${2#cp1:}" "$3"; }
-# The restore of etcd 3.4 refuses an empty directory.
-type -P etcdutl || etcdutl() { rmdir /var/lib/etcd && command etcdctl "$@"; }
+sed() { command sed "${@/\/usr\/local\/share\/etcd-rs/$ROOT/contrib}"; }
+
+# Runs the command of the backup's manifest, with the files that it mounts.
+kubectl() {
+    case $* in
+        apply*) cat >applied.yaml ;;
+        *rollout*)
+            mkdir /etc/etcd /etc/backup
+            ln -s "$PWD/backup.key" /etc/backup/
+            local name path
+            for name in ca cert key; do
+                path=$(sed -n "s/.*{name: $name, mountPath: \([^,]*\),.*/\1/p" applied.yaml)
+                ln -s "$(sed -n "s/.*{name: $name, hostPath: {path: \([^,]*\),.*/\1/p" applied.yaml)" "$path"
+            done
+            # shellcheck disable=SC2046 # Each argument is a word.
+            serve backup env -i PATH="$PATH" \
+                $(sed -n "/command:/,/envFrom:/{s|[$](BACKUP)|$PWD/backups|; s/^ *- //p}" applied.yaml) --interval=200ms
+            # The other steps wait for this line in the log of each process.
+            echo 'ready to serve client requests' >>logs/backup
+            wait_until command curl --silent --fail 127.0.0.1:2382/readyz
+            ;;
+    esac
+}
+is_saved() {
+    etcd-rs-ctl backup list backups | grep " to $(etcd-rs-ctl get a -w fields | awk '/"Revision"/ { print $3 }')  "
+}
+
+# Adds a voter, and stops it.
+lose_quorum() {
+    local peer=https://127.0.0.1:2480 pki=/etc/kubernetes/pki/etcd
+    connect_from_loopback
+    etcd-rs-ctl member add cp2 --peer-urls=$peer
+    etcd-rs --name cp2 --data-dir cp2 --{listen,initial-advertise}-peer-urls=$peer --initial-cluster-state=existing \
+        --initial-cluster="$CLUSTER,cp2=$peer" --{listen,advertise}-client-urls=http://127.0.0.1:2479 \
+        --peer-cert-file=$pki/peer.crt --peer-key-file=$pki/peer.key --peer-trusted-ca-file=$pki/ca.crt
+    all_ready
+    halt cp2
+    ! etcd-rs-ctl put a b --command-timeout=1s
+}
 kubelet

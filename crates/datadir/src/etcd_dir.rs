@@ -32,8 +32,6 @@ use crate::{MemberRecord, data_dir};
 pub(crate) struct EtcdDir {
     /// The database with the state.
     pub(crate) database: Reader<File>,
-    /// The file of that database.
-    pub(crate) database_path: PathBuf,
     /// The last entry that is applied in the database.
     pub(crate) applied: u64,
     /// The last entry to migrate.
@@ -84,7 +82,7 @@ impl EtcdDir {
     pub(crate) fn open(dir: &Path, log_dir: Option<&Path>) -> Result<Self> {
         data_dir::check_unmixed(dir)?;
         let snap = dir.join("member/snap");
-        let mut path = snap.join("db");
+        let path = snap.join("db");
         if !path.try_exists().map_err(Error::io(format!("read {}", path.display())))? {
             return Err(Error::DataDir(format!(
                 "{} is not the data directory of an etcd member: {} does not exist",
@@ -110,7 +108,6 @@ impl EtcdDir {
             }
             database = Reader::open(&sent)?;
             applied = consistent_index(&database)?;
-            path = sent;
         }
         if survey.state.commit > survey.last.max(applied) {
             return Err(Error::DataDir(format!(
@@ -146,7 +143,6 @@ impl EtcdDir {
         let left_out = survey.last.saturating_sub(last);
         Ok(Self {
             database,
-            database_path: path,
             applied,
             last,
             left_out,

@@ -11,8 +11,8 @@
 //! it would commit them when it starts again. In a cluster, a member may lack entries that the others have
 //! committed. So stop all members properly, and migrate the directory of the member that was the last leader.
 //!
-//! A member that was killed may not have recorded that its last entries are committed. So a switch of a whole cluster takes the
-//! [whole log](Migration::with_whole_log) of the member whose [log ends](StoppedEtcd::log_end) last.
+//! A member that was killed may not have recorded that its last entries are committed. So after a crash of all members, take the
+//! [whole log](Migration::with_whole_log) of the member whose [log ends](crate::takeover::LockedEtcd::log_end) last.
 //!
 //! The members and the cluster keep their IDs if every new member has the peer URLs of an old one. Terms
 //! continue to increase, because some clients, such as Patroni, treat a member with the same cluster ID and a
@@ -33,7 +33,7 @@ use crate::error::{Error, Result};
 use crate::etcd_dir::{EtcdDir, ever_known};
 use crate::etcd_entry::{self, Meaning};
 use crate::unfinished::check_free;
-use crate::{Founder, MemberRecord, Provenance, disputed, import, open_for_replay, v2_keys};
+use crate::{Founder, MemberRecord, disputed, import, open_for_replay, v2_keys};
 
 /// Progress is reported after this number of entries.
 const PROGRESS_ENTRIES: u64 = 1000;
@@ -131,37 +131,6 @@ impl Migration {
             voters: source.voters,
             torn: source.torn.as_ref().map(ToString::to_string),
         })
-    }
-}
-
-/// How far the log and the database of a stopped etcd go.
-#[derive(Debug)]
-#[non_exhaustive]
-pub struct StoppedEtcd {
-    /// The term and the index of the last entry.
-    pub log_end: (u64, u64),
-    /// The newest database.
-    pub database: PathBuf,
-    /// The last entry that is applied in that database.
-    pub applied: u64,
-    /// The member and its cluster.
-    pub provenance: Provenance,
-}
-
-impl StoppedEtcd {
-    /// Reads the data directory `source`, and changes nothing.
-    ///
-    /// # Errors
-    /// The directory does not belong to an etcd, is in use or is damaged.
-    pub fn read(source: &Path, source_wal_dir: Option<&Path>) -> Result<Self> {
-        let dir = EtcdDir::open(source, source_wal_dir)?;
-        let provenance = Provenance {
-            member_id: dir.member.id,
-            cluster_id: dir.cluster_id,
-            members: dir.members.into_values().collect(),
-            ..Provenance::default()
-        };
-        Ok(Self { log_end: dir.log_end, database: dir.database_path, applied: dir.applied, provenance })
     }
 }
 

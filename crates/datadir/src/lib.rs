@@ -67,7 +67,6 @@ pub use self::error::{Error, Result};
 pub use self::export::write_with_hash as write_snapshot_with_hash;
 pub use self::export::{STORAGE_VERSION, write as write_snapshot};
 pub use self::founder::Founder;
-pub use self::from_etcd::StoppedEtcd;
 pub use self::from_etcd::{Migrated, Migration};
 pub use self::import::import_snapshot;
 pub use self::in_place::convert_restored;

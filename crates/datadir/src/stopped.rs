@@ -48,7 +48,6 @@ pub struct StoppedMember {
     has_diverged: bool,
     loss: Option<String>,
     log_end: (u64, u64),
-    flushed: (u64, i64),
     provenance: Provenance,
 }
 
@@ -110,7 +109,6 @@ impl StoppedMember {
         // The ids only protect against the log of another member, so the data is still read without them.
         let identity = copy.identity().ok().flatten();
         let mut state = CopiedState::open(&copy.state, identity).map_err(failed)?;
-        let flushed = (state.machine.meta().index(), state.machine.state().reader.revision());
         let loss = if found.is_some() {
             let damage = replay(&to, identity, &mut state, options.allow_loss).await.map_err(failed)?;
             damage.map(|damage| describe(&damage))
@@ -134,7 +132,6 @@ impl StoppedMember {
             has_diverged: DataDir::has_diverged(member),
             loss,
             log_end: (last.term, last.index),
-            flushed,
             provenance,
         }))
     }
@@ -149,12 +146,6 @@ impl StoppedMember {
     #[must_use]
     pub fn log_end(&self) -> (u64, u64) {
         self.log_end
-    }
-
-    /// The index and the revision of the state as it was on the disk. Later entries may not be committed.
-    #[must_use]
-    pub fn flushed(&self) -> (u64, i64) {
-        self.flushed
     }
 
     /// The member and its cluster.

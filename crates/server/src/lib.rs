@@ -85,6 +85,11 @@ pub use migrate::{Migrate, Migrated, Restore, Restored};
 #[doc(hidden)]
 pub use startup::check_keys;
 pub use startup::{Environment, Server, lists_only_others, main, notify_systemd, process_memory_limit};
+/// What the commands of a switch share with a member's takeover.
+#[doc(hidden)]
+pub mod takeover {
+    pub use crate::startup::takeover::{Etcd, NEEDS_OPERATOR, data_bytes};
+}
 pub use tls::{Settings as TlsSettings, Version as TlsVersion};
 pub use transport::listener::Network;
 

@@ -7,9 +7,8 @@ pub fn init(bytes: &[u8]) {
     super::init::fuzzing::decode_arguments_and_files(bytes);
     deploy::problem::decode_problems(bytes);
     restore::decode_record(bytes);
-    switch::decode_record_and_report(bytes);
+    switch::decode_state_and_unit(bytes);
     let text = String::from_utf8_lossy(bytes);
     hosts::log_line::readable(&text);
     hosts::Process::parse(&text);
-    switch::check::with_binary(&text, "/etcd".as_ref(), "/etcd-rs".as_ref());
 }

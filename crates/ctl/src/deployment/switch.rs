@@ -1,64 +1,57 @@
-//! `switch-from-etcd` and `switch-to-etcd`: replace the store of a whole cluster in place, through the user's `ssh` and `sudo`.
-//!
-//! A switch keeps etcd's unit, and with it the user, the sandbox, the settings, the data directory and the dependent units. A
-//! drop-in selects the binary. Within the data directory, the converted `member` takes the place of the old one.
+//! `switch-from-etcd` and `switch-to-etcd`: start a takeover or its rollback in etcd's own units, through `ssh` and `sudo`.
 //!
 //! ```text
-//! check ─► block the unit on all hosts ─► stop ─► compare ─► convert one member's data for all ─► swap ─► release ─► start
+//! examine all hosts ─► write a drop-in and restart, host by host ─► wait until all serve as the target
+//!                                                                   └─► after a rollback, remove it and restart again
 //! ```
 //!
-//! # Why this is safe
-//!
-//! **Only one store can serve.** A host has one unit, and either binary refuses the other's `member`. From before the first
-//! stop until all hosts have swapped, a drop-in keeps that unit from starting, also at a boot.
-//!
-//! **No acknowledged write is lost.** All members have stopped before their data is compared, and the most up-to-date log of a
-//! majority has every committed entry.
-//!
-//! **Each interrupted switch can be finished or undone.** No unit starts the target before a majority has recorded the release.
-//! Until then the old data is complete, so a failed run and either command first undo the swaps. Afterwards the new data counts.
+//! The members convert their data themselves, and their protocol is safe at any restart. So these commands move no data, and
+//! keep no record. Each run reads the units as they are, which lets either command continue after an interruption of the other.
 
 pub(crate) mod check;
-mod comparison;
-mod conversion;
 mod member_host;
-mod record;
+mod membership;
 mod rollback;
-mod steps;
+mod step;
+mod unit;
 mod unit_command;
 mod unit_text;
 
 use std::collections::BTreeSet;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use self::check::{Report, SEVERAL_MEMBERS, Severity};
-use self::member_host::{BLOCK_DROP_IN, DROP_IN, MemberHost, check, on_each, units_with};
-use self::record::{Phase, Store, SwitchRecord, initial_cluster};
-use super::hosts::{self, DRY_RUN, Host, LOCAL, confirm, report};
+use datadir::takeover::Store;
+
+use self::check::Severity;
+use self::member_host::{MemberHost, on_each};
+use self::step::{Step, UnitState};
+use super::hosts::{self, DRY_RUN, Host, LOCAL, Waits, confirm, report};
 use super::init::quoted;
 use crate::command::{Action, Command, Invocation};
 use crate::failure::{Failure, Outcome};
 use crate::flags::{Flag, Parsed};
-use crate::go;
-use crate::output::err_line;
 
 const WAIT: &str = "2m";
+/// A member that does not serve may be the reason for a rollback, so a rollback waits only this long for it.
+const PATIENCE: Duration = Duration::from_secs(20);
+/// A member that follows a decision of the others also reports an obstacle, but only for some seconds.
+const OBSTACLE_AGE: Duration = Duration::from_secs(10);
 const LOST_HOST: &str = "If a host is lost for good, follow \"A lost host\" in migration.md.";
 const NEW_HOST: &str =
     "To add a new host to a switched cluster, follow \"After the switch\" in migration.md.";
-const OTHER_ETCD: &str = "Stop the other members on this host, and repeat the command. Start them again once it asks for confirmation.";
 pub(crate) const CERT: Flag = Flag::string(
     "cert",
     "",
     "a client certificate on etcd's host, if the member's own ones cannot call its client port",
 );
 pub(crate) const KEY: Flag = Flag::string("key", "", "the key of --cert");
-const FLAGS: [Flag; 5] = [
+const FLAGS: [Flag; 6] = [
     CERT,
     DRY_RUN,
     KEY,
-    Flag::string("wait", WAIT, "how long the members may take to start"),
-    Flag::bool("yes", "stop the members without asking"),
+    Flag::string("step", "", "internal: the command passes this to its copy on each host"),
+    Flag::string("wait", WAIT, "how long a restart or the conversion may take"),
+    Flag::bool("yes", "restart the members without asking"),
 ];
 
 pub(crate) static FROM_ETCD: Command = Command {
@@ -67,42 +60,53 @@ pub(crate) static FROM_ETCD: Command = Command {
     short: "Replaces the etcd on these hosts with etcd-rs, in place",
     long: "Name the hosts of all members as ssh knows them. `localhost`, or no name, is this host. Each host needs etcd-rs.\n\
            \n\
-           The command runs `migrate-from-etcd --check` on each host, and asks for confirmation. It then stops all members,\n\
-           and compares their data. It converts the most up-to-date data of the majority, and starts etcd-rs in etcd's own\n\
-           units. URLs, IDs, certificates, revisions, leases and users stay. etcd's data stays in DATA_DIR/member.etcd-TIME.\n\
+           The command runs `migrate-from-etcd --check` on each host, and asks for confirmation. It then adds a drop-in to\n\
+           etcd's units, and restarts one member at a time. After the last one, the members convert their data together.\n\
+           URLs, IDs, certificates, revisions, leases and users stay. etcd's data stays in DATA_DIR/member/previous.\n\
            \n\
            After an interruption, repeat the command, or bring etcd back with switch-to-etcd.",
     flags: &FLAGS,
-    action: Action::Run(|invocation| Box::pin(async move { run(&invocation, Store::EtcdRs) })),
+    action: Action::Run(|invocation| Box::pin(run(invocation, Store::EtcdRs))),
 };
 
 pub(crate) static TO_ETCD: Command = Command {
     name: "switch-to-etcd",
     usage: "[HOST]... [options]",
     short: "Brings etcd back after switch-from-etcd, with all writes",
-    long: "Name the hosts of all present voters, which may be down. The command checks each unit's command with etcd's\n\
-           binary, and asks for confirmation. It then stops all members, and compares their data. etcd's own tool restores\n\
-           the most up-to-date data of the majority, so the members and the cluster get new IDs.\n\
+    long: "Name the hosts of all members, which may be down. The command checks each unit's command with etcd's binary, and\n\
+           asks for confirmation. It then restarts one member at a time, or all at once if there is no quorum. etcd's own\n\
+           tool restores the most up-to-date data, so the members and the cluster get new IDs. In the end, the command\n\
+           removes its drop-in, and restarts each member again.\n\
            \n\
-           If the switch has not finished and etcd-rs has never run, etcd continues with its old data and IDs.",
+           If the members have not converted their data yet, etcd keeps its data and its IDs.",
     flags: &FLAGS,
-    action: Action::Run(|invocation| Box::pin(async move { run(&invocation, Store::Etcd) })),
+    action: Action::Run(|invocation| Box::pin(run(invocation, Store::Etcd))),
 };
 
 struct Switch<'a> {
-    hosts: &'a [Host],
+    members: Vec<MemberHost<'a>>,
     parsed: &'a Parsed,
-    limit: Duration,
+    waits: Waits<'a>,
     target: Store,
     /// The hosts, as words of a shell.
     names: String,
 }
 
-fn run(invocation: &Invocation, target: Store) -> Outcome {
+async fn run(invocation: Invocation, target: Store) -> Outcome {
     let parsed = &invocation.parsed;
-    let limit = hosts::wait_limit(parsed, WAIT)?;
-    let mut addresses: Vec<String> =
+    let words: Vec<String> =
         parsed.positionals.iter().map(|it| String::from_utf8_lossy(it).into_owned()).collect();
+    if let Some(step) = parsed.get("step") {
+        return Box::pin(step::run(step, words.first().map(String::as_str), target, parsed)).await;
+    }
+    let waits = Waits { limit: hosts::wait_limit(parsed, WAIT)?, directory: "" };
+    let names = words.iter().flat_map(|address| [" ".to_owned(), quoted(address.as_ref())]).collect();
+    let hosts = connect(words)?;
+    let members = on_each(&hosts, |host| MemberHost::find(host, target, parsed))?;
+    Switch { members, parsed, waits, target, names }.run()
+}
+
+fn connect(mut addresses: Vec<String>) -> Outcome<Vec<Host>> {
     if let Some(word) =
         addresses.iter().find(|it| it.is_empty() || it.starts_with('-') || it.contains([',', '/', '=']))
     {
@@ -110,8 +114,6 @@ fn run(invocation: &Invocation, target: Store) -> Outcome {
             "{word:?} is no host; give each host as an argument of its own"
         )));
     }
-    let names: String =
-        addresses.iter().flat_map(|address| [" ".to_owned(), quoted(address.as_ref())]).collect();
     addresses.extend(addresses.is_empty().then(|| LOCAL.to_owned()));
     addresses.sort();
     addresses.dedup();
@@ -119,33 +121,15 @@ fn run(invocation: &Invocation, target: Store) -> Outcome {
     for address in addresses {
         let host = Host::connect(&address, &address, &mut password)
             .map_err(|failure| with_advice(failure, LOST_HOST))?;
-        if !identities.insert(record::identity(&host)?) {
+        // Cloned hosts may share their machine ID.
+        if !identities.insert(host.run("cat /etc/machine-id; uname -n")?) {
             return Err(host
                 .failure("another argument names the same host, or one with the same machine ID and name"));
         }
         host.lock()?;
         hosts.push(host);
     }
-    let switch = Switch { hosts: &hosts, parsed, limit, target, names };
-    let last = SwitchRecord::newest(&hosts)?;
-    let is_unfinished = last.as_ref().map_or(Ok(false), |last| switch.is_unfinished(last))?;
-    match last.clone().filter(|_| is_unfinished) {
-        Some(record) if record.phase == Phase::Blocked && record.target != target => switch.undo(record),
-        Some(record) if record.phase == Phase::Released && record.target == target => switch.finish(record),
-        _ if target == Store::Etcd => switch.roll_back(last.as_ref(), is_unfinished),
-        Some(record) if record.phase == Phase::Blocked => switch.resume(record),
-        // The etcd of an unfinished rollback may not run, so it cannot be checked.
-        Some(record) if switch.is_current(&record)? => {
-            switch.ask("All members will stop.", record.reversed(&hosts)?)
-        }
-        _ => switch.begin(last.is_some()),
-    }
-}
-
-/// Prints a warning about a host, or about the cluster if the name is empty. The text may come from a host.
-fn warn(host: &str, text: &str) {
-    let separator = if host.is_empty() { "" } else { ": " };
-    err_line(go::printable_lines(format!("Warning: {host}{separator}{}", text.trim()).as_bytes()));
+    Ok(hosts)
 }
 
 fn with_advice(failure: Failure, advice: &str) -> Failure {
@@ -153,152 +137,157 @@ fn with_advice(failure: Failure, advice: &str) -> Failure {
     failure.with_hint(hint)
 }
 
-/// Decides what a run has to do.
 impl Switch<'_> {
-    /// The record alone does not tell. A refusal and a rollback by hand leave it as it was.
-    fn is_unfinished(&self, last: &SwitchRecord) -> Outcome<bool> {
-        if last.phase == Phase::Done {
-            return Ok(false);
-        }
-        let members = last.known_hosts(self.hosts)?;
-        if on_each(&members, |member| member.is_held(last))?.contains(&true) {
-            return Ok(true);
-        } else if last.phase == Phase::Blocked || members.len() < self.hosts.len() {
-            return Ok(false);
-        } else if last.target == Store::Etcd {
-            return Ok(true);
-        }
-        let runs_etcd = |member: &MemberHost<'_>| {
-            Ok(check(member.host, self.parsed, Some(&member.facts))?.is_ok_and(|found| !found.is_etcd_rs))
+    fn run(&self) -> Outcome {
+        let (target, states) = (self.target, self.examine()?);
+        let chosen = |is_chosen: &dyn Fn(&UnitState) -> bool| -> Vec<_> {
+            self.members.iter().zip(&states).filter(|(_, state)| is_chosen(state)).collect()
         };
-        Ok(on_each(&members, runs_etcd)?.contains(&false))
-    }
-
-    /// Whether these are the hosts of the record, and no running member has other peers or another directory than it says.
-    fn is_current(&self, record: &SwitchRecord) -> Outcome<bool> {
-        let members = record.known_hosts(self.hosts)?;
-        let is_current = |member: &MemberHost<'_>| {
-            let listed = check(member.host, self.parsed, Some(&member.facts))?
-                .map(|found| found.member.members)
-                .unwrap_or_default();
-            let has_same_peers =
-                listed.is_empty() || initial_cluster(&listed) == initial_cluster(&member.facts.members);
-            Ok(has_same_peers && member.other_data_dir()?.is_none())
-        };
-        Ok([self.hosts.len(), record.members.len()] == [members.len(); 2]
-            && !on_each(&members, is_current)?.contains(&false))
-    }
-
-    /// Starts nothing, because the operator may have stopped or replaced the members since.
-    fn report_finished(&self) {
-        report(format!("These hosts have already switched to {}, so nothing was changed.", self.target));
-    }
-
-    /// Checks the running etcd on each host, and switches to etcd-rs.
-    fn begin(&self, has_record: bool) -> Outcome {
-        let is_switched = on_each(self.hosts, |host| Ok(!units_with(host, DROP_IN)?.is_empty()))?;
-        let Some(index) = is_switched.iter().position(|is_switched| !is_switched) else {
-            self.report_finished();
+        let is_converted = states.iter().any(|state| !state.has_etcd_data);
+        let converting = chosen(&|state| !self.is_done(state) && (target == Store::EtcdRs || is_converted));
+        let releasing =
+            chosen(&|state| target == Store::Etcd && (state.has_our_binary || !self.is_done(state)));
+        if converting.is_empty() && releasing.is_empty() {
+            report(format!("These hosts already run {target}, so nothing was changed."));
             return Ok(());
-        };
-        if is_switched.contains(&true) {
-            return Err(self.hosts[index]
-                .failure("this host has not switched, but others have")
-                .with_hint(NEW_HOST));
         }
-        let reports = on_each(self.hosts, |host| {
-            check(host, self.parsed, None)?.map_err(|error| match error.starts_with(SEVERAL_MEMBERS) {
-                true => host.failure(SEVERAL_MEMBERS).with_hint(OTHER_ETCD),
-                false => host.failure(&error).with_hint(NEW_HOST),
-            })
+        let consequence = match (target, converting.is_empty()) {
+            (Store::EtcdRs, _) => {
+                let seconds = states.iter().map(|state| state.report.member.pause_seconds).max().unwrap_or(0);
+                format!(
+                    "The members will restart. Then reads and writes pause for about {} s.",
+                    seconds.max(1)
+                )
+            }
+            (Store::Etcd, true) => "The members will restart. They have etcd's data, which stays.".to_owned(),
+            (Store::Etcd, false) => {
+                "The members will restart twice. Reads and writes pause in between. Keys, revisions, leases \
+                                     and users stay, but the cluster and its members get new IDs."
+                    .to_owned()
+            }
+        };
+        confirm(self.parsed, "yes", &consequence, &format!("Switch to {target}?"))?;
+        if self.parsed.on("dry-run") {
+            report("This was a dry run, so nothing was changed.");
+            return Ok(());
+        }
+        let (direction, old) = if target == Store::Etcd { ("from", "etcd-rs") } else { ("to", "etcd") };
+        let reversal = format!("etcd-rs-utl switch-{direction}-etcd{}", self.names);
+        report(format!("If this run does not finish, repeat it, or bring {old} back with:\n  {reversal}"));
+        let change = || {
+            if !converting.is_empty() {
+                self.restart(converting.iter().map(|(member, _)| *member), Step::Select)?;
+                self.wait_for_target()?;
+            }
+            self.restart(releasing.iter().map(|(member, _)| *member), Step::Release)?;
+            self.wait_for_target()
+        };
+        change().map_err(|failure| {
+            with_advice(
+                failure,
+                &format!("Repeat the command to go on. To bring {old} back, run:\n  {reversal}"),
+            )
         })?;
-        // The site may have moved our binary from the drop-in into the unit.
-        if has_record && reports.iter().all(|found| found.is_etcd_rs) {
-            self.report_finished();
-            return Ok(());
+        let units = BTreeSet::from_iter(self.members.iter().map(|member| member.unit.as_str()));
+        report(format!("The cluster runs {target}, in {}.", Vec::from_iter(units).join(", ")));
+        Ok(())
+    }
+
+    fn is_done(&self, state: &UnitState) -> bool {
+        state.serving() == Some(self.target) && (self.target == Store::Etcd || !state.rolls_back)
+    }
+
+    /// Fails if a host has a problem, or if the hosts are not those of one whole cluster.
+    fn examine(&self) -> Outcome<Vec<UnitState>> {
+        self.settled()?;
+        let states = on_each(&self.members, |member| member.ask(Step::Examine))?;
+        for (member, state) in self.members.iter().zip(&states) {
+            let name = &state.report.member.own.name;
+            let content = if name.is_empty() { "no member".to_owned() } else { format!("the member {name}") };
+            report(format!("{} runs {content} in {}", member.host.name(), member.unit));
+            state.report.findings.iter().for_each(|finding| report(finding.lines()));
         }
-        for (host, found) in self.hosts.iter().zip(&reports) {
-            report(format!("{} runs the member {}", host.name(), found.member.own.name));
-            found.findings.iter().for_each(|finding| report(finding.lines()));
-        }
-        let is_obstacle =
-            |found: &Report| found.findings.iter().any(|finding| finding.severity <= Severity::Manual);
-        if reports.iter().any(|found| is_obstacle(found) || found.is_etcd_rs) {
+        if states.iter().flat_map(|it| &it.report.findings).any(|it| it.severity <= Severity::Manual) {
             let failure = Failure::error("this command cannot switch these members, so nothing was changed");
             // The etcd of a new host finds no peer, so it never serves.
-            return Err(if reports.iter().all(|found| !found.member.members.is_empty()) {
-                failure
+            let may_be_new =
+                |state: &UnitState| !state.has_our_binary && state.report.member.members.is_empty();
+            return Err(if states.iter().any(may_be_new) { failure.with_hint(NEW_HOST) } else { failure });
+        }
+        membership::expect_one_cluster(&self.members, &states, self.target)?;
+        Ok(states)
+    }
+
+    /// Waits until no member converts, because a restart would end the attempt.
+    fn settled(&self) -> Outcome<Vec<UnitState>> {
+        let mut states = Vec::new();
+        let waited = self.waits.poll("the conversion", || {
+            states = on_each(&self.members, |member| member.ask(Step::Status))?;
+            Ok(if states.iter().any(|state| state.is_converting) { Err(String::new()) } else { Ok(()) })
+        })?;
+        let busy =
+            "the members are still converting their data, so nothing was changed; --wait can extend the time";
+        waited.map(|()| states).map_err(|_| Failure::error(busy))
+    }
+
+    /// Restarts the members that do not serve at once, and then the others one at a time, so that a quorum stays.
+    fn restart<'a>(&self, members: impl Iterator<Item = &'a MemberHost<'a>>, step: Step) -> Outcome {
+        let members = Vec::from_iter(members);
+        let states = on_each(&members, |member| member.ask(Step::Status))?;
+        let (up, down): (Vec<_>, Vec<_>) =
+            members.iter().zip(states).partition(|(_, state)| state.serving().is_some());
+        on_each(&down, |(member, _)| member.restart(step))?;
+        for (member, _) in down.iter().filter(|_| !up.is_empty()) {
+            if self.target == Store::Etcd && step == Step::Select {
+                drop(
+                    member.wait_until_serving(Waits { limit: self.waits.limit.min(PATIENCE), ..self.waits }),
+                );
             } else {
-                failure.with_hint(NEW_HOST)
-            });
-        }
-        let record = SwitchRecord::new(self.hosts, reports.into_iter().map(|found| found.member).collect())?;
-        let seconds = record.members.values().map(|member| member.pause_seconds).max().unwrap_or(0);
-        self.ask(&format!("All members will stop, so reads and writes pause for about {seconds} s."), record)
-    }
-
-    /// Continues a switch to etcd-rs that was interrupted before its release.
-    fn resume(&self, record: SwitchRecord) -> Outcome {
-        record.majority(self.hosts)?;
-        record.hosts(self.hosts).map_err(|failure| self.with_reversal(failure))?;
-        if !self.is_current(&record)? {
-            return Err(self
-                .with_reversal(Failure::error("the members have changed since the switch was interrupted")));
-        }
-        self.ask("An interrupted switch continues. All members will stop.", record)
-    }
-
-    fn roll_back(&self, last: Option<&SwitchRecord>, is_unfinished: bool) -> Outcome {
-        let examined = rollback::examine(self.hosts, self.parsed, last, is_unfinished);
-        let Some(facts) =
-            examined.map_err(|failure| if is_unfinished { self.with_reversal(failure) } else { failure })?
-        else {
-            last.ok_or_else(|| {
-                Failure::error(
-                    "these hosts have not switched from etcd; for other clusters, see migration.md",
-                )
-            })?;
-            for host in self.hosts {
-                if check(host, self.parsed, None)?.is_ok_and(|found| found.is_etcd_rs) {
-                    return Err(host
-                        .failure("etcd-rs runs here, but etcd's unit has neither its binary nor its data")
-                        .with_hint("Follow \"Roll back to etcd\" in migration.md."));
-                } else if let Some(unit) = units_with(host, BLOCK_DROP_IN)?.first() {
-                    return Err(host.failure(&format!("an interrupted switch still blocks {unit}")).with_hint(format!(
-                        "On each host, remove /etc/systemd/system/{unit}.d/{BLOCK_DROP_IN}, run `systemctl daemon-reload`, and start the unit."
-                    )));
-                }
+                member.wait_until_serving(self.waits)?;
             }
-            self.report_finished();
-            return Ok(());
+        }
+        for (member, _) in up {
+            // After an earlier run, the first restart may suffice for a conversion.
+            if step == Step::Select && self.settled()?.iter().all(|state| self.is_done(state)) {
+                break;
+            }
+            member.restart(step)?;
+            member.wait_until_serving(self.waits)?;
+        }
+        Ok(())
+    }
+
+    fn wait_for_target(&self) -> Outcome {
+        let (mut states, mut held_since) = (Vec::new(), None);
+        let waited = self.waits.poll(&self.target.to_string(), || {
+            states = on_each(&self.members, MemberHost::running_state)?;
+            if states.iter().all(|state| self.is_done(state)) {
+                return Ok(Ok(true));
+            }
+            held_since = held_since
+                .or(Some(Instant::now()))
+                .filter(|_| states.iter().any(|it| it.is_held_back && !self.is_done(it)));
+            let is_held_back = held_since.is_some_and(|since| since.elapsed() >= OBSTACLE_AGE);
+            Ok(if is_held_back { Ok(false) } else { Err(String::new()) })
+        })?;
+        let target = self.target;
+        let text = match waited {
+            Ok(true) => return Ok(()),
+            Ok(false) => format!("the members cannot switch to {target}"),
+            Err(_) => {
+                let limit = crate::go::Duration::from(self.waits.limit);
+                format!("not all members serve as {target} after {limit}, which --wait can extend")
+            }
         };
-        let mut text = "All members will stop. Keys, revisions, leases and users stay. Unless etcd-rs has never run, the cluster \
-                        and its members get new IDs."
-            .to_owned();
-        if facts.iter().any(|facts| facts.has_v2_keys) {
-            text += "\nThe keys of the v2 API will become v3 keys under __etcd_v2/, so clients of that API lose them.";
-        }
-        self.ask(&text, SwitchRecord::rollback(self.hosts, facts, last, is_unfinished)?)
-    }
-
-    fn ask(&self, consequence: &str, record: SwitchRecord) -> Outcome {
-        confirm(self.parsed, "yes", consequence, &format!("Switch to {}?", self.target))?;
-        if self.ends_dry_run() { Ok(()) } else { self.carry_out(record) }
-    }
-
-    fn ends_dry_run(&self) -> bool {
-        let is_dry_run = self.parsed.on("dry-run");
-        if is_dry_run {
-            report("This was a dry run, so nothing was changed.");
-        }
-        is_dry_run
+        let described =
+            self.members.iter().zip(&states).map(|(member, state)| state.describe(member.host.name()));
+        Err(Failure::error(text).with_hint(Vec::from_iter(described).join("\n")))
     }
 }
 
-/// Reads the bytes as what a host says of a switch.
+/// Reads the bytes as what a host says of a switch, and as a unit.
 #[cfg(any(test, feature = "fuzzing"))]
-pub(super) fn decode_record_and_report(bytes: &[u8]) {
-    drop((serde_json::from_slice::<SwitchRecord>(bytes), serde_json::from_slice::<Report>(bytes)));
-    drop(serde_json::from_slice::<check::LogFacts>(bytes));
+pub(super) fn decode_state_and_unit(bytes: &[u8]) {
+    drop(serde_json::from_slice::<UnitState>(bytes).map(|state| state.describe("")));
     unit_command::decode(&String::from_utf8_lossy(bytes));
 }

@@ -43,7 +43,7 @@ async fn run(invocation: Invocation) -> Outcome {
     session.print(&Answer::OfflineHash(&hash))
 }
 
-pub(crate) async fn hash(path: &Path, revision: i64, lock_timeout: Option<Duration>) -> Outcome<KvHash> {
+async fn hash(path: &Path, revision: i64, lock_timeout: Option<Duration>) -> Outcome<KvHash> {
     if let Some(dir) = StoppedMember::find(path) {
         let copy = MemberCopy::read(&dir, &LogOptions::default(), lock_timeout).await?;
         let _shown = ElapsedTime::show("hashing");

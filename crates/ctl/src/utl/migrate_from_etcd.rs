@@ -30,7 +30,7 @@ pub(crate) static COMMAND: Command = Command {
            \n\
            --check changes nothing. Run it as root beside a serving etcd. It reads that process's flags, variables and\n\
            configuration file, reports what would stop or change the member, and exits with 1 if there is a problem. Name\n\
-           the data directory if several members run. With --whole-log it prints where the log of a stopped member ends.",
+           the data directory if several members run. With --whole-log it prints where the log of a stopped etcd ends.",
     flags: &[
         switch::CERT,
         Flag::bool("check", "report whether etcd-rs can replace the etcd that runs on this host"),

@@ -9,14 +9,20 @@ use std::os::unix::net::{SocketAddr, UnixDatagram};
 /// # Errors
 /// Fails if the socket does not exist or does not accept the message.
 pub(crate) fn notify_ready() -> io::Result<()> {
-    match std::env::var_os("NOTIFY_SOCKET") {
-        Some(socket) => send_ready(&socket),
-        None => Ok(()),
-    }
+    notify("READY=1")
 }
 
-fn send_ready(socket: &OsStr) -> io::Result<()> {
-    UnixDatagram::unbound()?.send_to_addr(b"READY=1", &address(socket)?).map(drop)
+/// Asks systemd to wait at least this long from now for `READY=1`.
+pub(super) fn extend_start(time: std::time::Duration) -> io::Result<()> {
+    notify(&format!("EXTEND_TIMEOUT_USEC={}", time.as_micros()))
+}
+
+fn notify(message: &str) -> io::Result<()> {
+    std::env::var_os("NOTIFY_SOCKET").map_or(Ok(()), |socket| send(&socket, message))
+}
+
+fn send(socket: &OsStr, message: &str) -> io::Result<()> {
+    UnixDatagram::unbound()?.send_to_addr(message.as_bytes(), &address(socket)?).map(drop)
 }
 
 /// A name that begins with `@` is in the abstract namespace, which only Linux has; others are paths.
@@ -45,7 +51,7 @@ mod tests {
             (OsStr::new(&name), UnixDatagram::bind_addr(&address(OsStr::new(&name)).unwrap()).unwrap()),
         ];
         for (name, socket) in sockets {
-            send_ready(name).unwrap();
+            send(name, "READY=1").unwrap();
             let mut message = [0; 16];
             let length = socket.recv(&mut message).unwrap();
             assert_eq!(&message[..length], b"READY=1", "{name:?}");

@@ -15,4 +15,7 @@ mod settings;
 mod start;
 pub(crate) mod status;
 
+pub use self::etcd::Etcd;
+pub use self::obstacles::data_bytes;
+pub use self::parent::NEEDS_OPERATOR;
 pub(super) use self::start::run;

@@ -17,8 +17,6 @@ const LOCK_WAIT: Duration = Duration::from_secs(120);
 const LONG_SCRIPT: Duration = Duration::from_secs(600);
 /// A part of an upload must arrive within those 30 s.
 const PART_BYTES: usize = 1 << 20;
-/// A download has no deadline, so its parts are larger. Each one lies in `/run` meanwhile.
-const DOWNLOAD_BYTES: usize = 8 << 20;
 const LINES_SHOWN: usize = 10;
 
 #[derive(Debug)]
@@ -26,7 +24,7 @@ pub(crate) struct Host {
     name: String,
     address: String,
     connection: Connection,
-    /// How long a script may take. A switch has no limit, because it converts data of any size.
+    /// How long a script may take. A switch has no limit, because it waits for a member to stop.
     limit: Option<Duration>,
     /// The same for [`try_run_long`](Self::try_run_long).
     long_limit: Option<Duration>,
@@ -165,25 +163,6 @@ impl Host {
             }
         }
         progress.hide();
-        Ok(())
-    }
-
-    /// Copies a file to another host, through the workstation. The paths are words of a shell.
-    pub(crate) fn copy_to(&self, from: &str, target: &Self, to: &str) -> Outcome {
-        let mut redirection = ">";
-        for block in 0.. {
-            let bytes = self.exchange(
-                &format!("dd if={from} bs={DOWNLOAD_BYTES} skip={block} count=1 iflag=fullblock status=none"),
-                &[],
-            )?;
-            for part in bytes.chunks(PART_BYTES).chain(bytes.is_empty().then_some(&bytes[..])) {
-                target.exchange(&format!("cat {redirection}{to}"), part)?;
-                redirection = ">>";
-            }
-            if bytes.len() < DOWNLOAD_BYTES {
-                break;
-            }
-        }
         Ok(())
     }
 

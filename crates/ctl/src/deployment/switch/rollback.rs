@@ -1,52 +1,100 @@
-//! Examines the hosts before a rollback stops anything.
-//!
-//! The hosts decide, not the record. Since the switch, the site may have restored snapshots, moved directories, edited units
-//! and replaced members. The record supplies only what the hosts do not show.
+//! Whether etcd can start in a unit, before a rollback restarts anything. This never starts etcd.
 
-mod etcd;
-mod membership;
-mod switched_host;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
 
-use self::switched_host::SwitchedHost;
-use super::check::MemberFacts;
-use super::record::SwitchRecord;
-use crate::deployment::hosts::Host;
-use crate::failure::Outcome;
-use crate::flags::Parsed;
+use datadir::takeover::Store;
+use server::takeover::Etcd;
 
-/// The members in the order of their hosts. `None` if no host has the binary or the data of etcd-rs in etcd's unit.
-pub(super) fn examine(
-    hosts: &[Host],
-    parsed: &Parsed,
-    last: Option<&SwitchRecord>,
-    is_unfinished: bool,
-) -> Outcome<Option<Vec<MemberFacts>>> {
-    let found = hosts
-        .iter()
-        .map(|host| SwitchedHost::find(host, last, parsed.on("dry-run")))
-        .collect::<Outcome<Vec<_>>>()?;
-    if !found.iter().flatten().any(|host| host.is_switched) {
-        return Ok(None);
+use super::check::Severity::{Advice, Problem};
+use super::check::{MemberProcess, Report};
+use super::unit::Unit;
+use super::unit_command::UnitCommand;
+use crate::printer::si;
+
+const BY_HAND: &str = "follow \"Roll back to etcd\" in migration.md";
+const DEFAULT_QUOTA_BYTES: u64 = 2 << 30;
+/// A value of just over 2 kB takes a whole page of etcd's database.
+const GROWTH: u64 = 2;
+/// etcd allocates two segments of its log in advance.
+const WAL_BYTES: u64 = 128_000_000;
+
+/// Replaces the findings of the report. A member need not be healthy.
+pub(super) fn examine(unit: &Unit, process: Option<&MemberProcess>, data_dir: &Path, report: &mut Report) {
+    report.keep_only_login();
+    let (now, next) = (unit.command(), unit.etcd_command());
+    if next.binary.is_empty() || next.is_etcd_rs() || next.args != now.args {
+        let text = format!("the command in {} would not start etcd with the member's flags", next.file);
+        let action =
+            format!("Name etcd's binary there. If this cluster has not switched from etcd, {BY_HAND}.");
+        return report.add(Problem, "unit", text, action);
     }
-    let mut switched = Vec::new();
-    for (host, found) in hosts.iter().zip(found) {
-        let mut found = found.ok_or_else(|| {
-            host.failure("this host has no unit of etcd; name only the hosts of the members")
-        })?;
-        found.expect_one_directory()?;
-        etcd::examine(&mut found, is_unfinished)?;
-        // An unfinished switch still has to start the units that it has stopped.
-        if !is_unfinished {
-            found.member.unit.dependents = found.member.running_dependents()?;
+    let file = |path: &Path| std::fs::metadata(path).map(|it| (it.dev(), it.ino())).ok();
+    if let Some(process) =
+        process.filter(|it| now.is_exact && file(&it.in_root(&now.data_dir())) != file(data_dir))
+    {
+        let (running, named) = (process.data_dir().display(), now.data_dir());
+        let text = format!("the member runs on {running}, but its next start gets {}", named.display());
+        let action = format!(
+            "Correct the settings. If the latter has the right data, run `systemctl stop {}`.",
+            unit.name
+        );
+        report.add(Problem, "data", text, action);
+    }
+    if now.is_exact && !data_dir.join("member/snap").exists() && !data_dir.join("member/state").exists() {
+        let action = format!("Replace or remove this member first. Without a quorum, {BY_HAND}.");
+        report.add(Problem, "data", format!("{} has no data", data_dir.display()), action);
+    }
+    let Ok(etcd) = Etcd::examine(&next.path()) else {
+        return report.add(
+            Problem,
+            "rollback",
+            format!("{} is not etcd", next.binary),
+            "Install etcd again.",
+        );
+    };
+    if let Err(flag) =
+        etcd.check_flags(&next.args, |flag| Vec::from_iter(next.setting(flag).map(str::to_owned)))
+    {
+        let action = format!("Change or remove it in {}, or in the files that it uses.", now.file);
+        // A wrapper may pass other flags. The member checks those at its start.
+        report.add(
+            if next.is_exact { Problem } else { Advice },
+            "flags",
+            format!("etcd rejects {flag}"),
+            action,
+        );
+    }
+    if !data_dir.join("member/snap/db").is_file() {
+        for obstacle in [etcd.restore_tool().err(), unit.selecting(Store::Etcd).err()].into_iter().flatten() {
+            report.add(Problem, "rollback", obstacle, "");
         }
-        switched.push(found);
+        warn_of_losses(&next, data_dir, report);
     }
-    let data_bytes = membership::examine(&mut switched, parsed, last)?;
-    switched.iter().try_for_each(|host| etcd::warn_of_limits(host, data_bytes))?;
-    Ok(Some(
-        switched
-            .into_iter()
-            .map(|host| MemberFacts { unit: Some(host.member.unit), ..host.member.facts })
-            .collect(),
-    ))
+}
+
+/// The sizes are estimates, so they must not block a rollback.
+fn warn_of_losses(command: &UnitCommand, data_dir: &Path, report: &mut Report) {
+    if report.member.has_v2_keys {
+        let text = "the keys of the v2 API will become v3 keys under __etcd_v2/";
+        report.add(Advice, "v2", text, "Clients of that API lose them.");
+    }
+    let bytes =
+        report.data_bytes.unwrap_or_else(|| server::takeover::data_bytes(data_dir)).saturating_mul(GROWTH);
+    // A negative quota is no limit.
+    let quota = command.setting("quota-backend-bytes").map_or(Some(0), |quota| quota.parse().ok());
+    if let Some(quota) =
+        quota.map(|it| if it == 0 { DEFAULT_QUOTA_BYTES } else { it }).filter(|it| bytes > *it)
+    {
+        let text =
+            format!("etcd may need {}, and rejects writes above its quota of {}", si(bytes), si(quota));
+        report.add(Advice, "quota", text, "Raise --quota-backend-bytes, or compact the history.");
+    }
+    // The snapshot, and the restored copy.
+    let needed = bytes.saturating_mul(2).saturating_add(WAL_BYTES);
+    let free = rustix::fs::statvfs(data_dir).map(|disk| disk.f_bavail * disk.f_frsize);
+    if let Some(free) = free.ok().filter(|free| *free < needed) {
+        let text = format!("the data's disk has {} free, but the rollback may need {}", si(free), si(needed));
+        report.add(Advice, "disk", text, "Free some space, or compact the history.");
+    }
 }

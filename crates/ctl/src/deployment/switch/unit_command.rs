@@ -2,12 +2,14 @@
 //!
 //! This does not use the server's parser, because a setting that the server rejects may be the reason for a rollback.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::Read as _;
 use std::path::{Path, PathBuf};
+
+use datadir::takeover::Store;
 
 use super::unit_text::UnitText;
 use crate::deployment::init::env_file;
-use crate::failure::Outcome;
 
 type Variables = BTreeMap<String, String>;
 
@@ -15,10 +17,8 @@ type Variables = BTreeMap<String, String>;
 pub(super) struct UnitContext<'a> {
     pub(super) unit: &'a str,
     pub(super) host_name: &'a str,
-    /// The binaries of etcd and etcd-rs at the last switch.
-    pub(super) binaries: &'a [String],
     /// Reads the files that match a pattern. `None` if there is none.
-    pub(super) read: &'a dyn Fn(&str) -> Outcome<Option<String>>,
+    pub(super) read: &'a dyn Fn(&str) -> Option<String>,
 }
 
 #[derive(Debug, Default)]
@@ -31,13 +31,14 @@ pub(super) struct UnitCommand {
     pub(super) args: Vec<String>,
     /// False if a wrapper, an unknown specifier, the home directory or a missing file may change the settings.
     pub(super) is_exact: bool,
+    variables: Variables,
     /// By the names of their flags.
     settings: Variables,
     working_directory: PathBuf,
 }
 
 impl UnitCommand {
-    pub(super) fn read(text: &UnitText, context: &UnitContext<'_>) -> Outcome<Self> {
+    pub(super) fn read(text: &UnitText, context: &UnitContext<'_>) -> Self {
         let (file, line) = text.values("ExecStart").pop().unwrap_or_default();
         let mut is_exact = true;
         let [commands, assignments, files, directories] =
@@ -50,19 +51,18 @@ impl UnitCommand {
             .filter_map(|word| word.split_once('=').map(|(name, value)| (name.to_owned(), value.to_owned())))
             .collect();
         for pattern in &files {
-            let found = (context.read)(pattern.trim_start_matches('-'))?;
+            let found = (context.read)(pattern.trim_start_matches('-'));
             is_exact &= found.is_some() || pattern.starts_with('-');
             variables.extend(env_file::values(&found.unwrap_or_default()));
         }
         let command = commands.last().map_or("", |line| line.trim_start_matches(['-', '+', '!', ':']));
         let mut words = expand(split(command), &variables);
-        let place = if words.first().is_some_and(|word| context.is_binary(word)) {
+        let place = if words.first().is_some_and(|word| is_binary(word)) {
             0
         } else {
             is_exact = false;
             words = expand(words.iter().flat_map(|word| split(word)).collect(), &variables);
-            let known = words.iter().position(|word| context.binaries.contains(word));
-            known.or_else(|| words.iter().position(|word| context.is_binary(word))).unwrap_or(words.len())
+            words.iter().position(|word| word.starts_with('/') && is_binary(word)).unwrap_or(words.len())
         };
         let mut words = words.into_iter().skip(place);
         let (binary, args): (_, Vec<_>) = (words.next().unwrap_or_default(), words.collect());
@@ -72,16 +72,48 @@ impl UnitCommand {
         is_exact &= working_directory != Path::new("/~");
         let mut settings = settings(&args, &variables);
         if let Some(path) = settings.get("config-file").filter(|path| !path.is_empty()) {
-            let found = (context.read)(&working_directory.join(path).to_string_lossy())?;
+            let found = (context.read)(&working_directory.join(path).to_string_lossy());
             let values = found.and_then(|text| server::flags::file_values(&text));
             is_exact &= values.is_some();
             settings = values.unwrap_or_default();
         }
-        Ok(Self { file: file.to_owned(), line, binary, args, is_exact, settings, working_directory })
+        Self { file: file.to_owned(), line, binary, args, is_exact, variables, settings, working_directory }
     }
 
     pub(super) fn is_etcd_rs(&self) -> bool {
         self.binary.rsplit('/').next() == Some("etcd-rs")
+    }
+
+    /// The binary, where systemd looks for it.
+    pub(super) fn path(&self) -> PathBuf {
+        let places = ["/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin"]
+            .map(|dir| Path::new(dir).join(&self.binary));
+        places.into_iter().find(|path| path.is_file()).unwrap_or_else(|| self.binary.clone().into())
+    }
+
+    /// `None` without a takeover, and with an invalid target.
+    pub(super) fn takeover_target(&self) -> Option<Store> {
+        self.variables.get("ETCD_TAKEOVER_FROM")?;
+        match self.variables.get("ETCD_TAKEOVER_TO").map_or("", String::as_str) {
+            "" | "etcd-rs" => Some(Store::EtcdRs),
+            other => (other == "etcd").then_some(Store::Etcd),
+        }
+    }
+
+    /// The flags whose values differ from those of a running process. Those of the bootstrap have no effect any more.
+    pub(super) fn changes(&self, args: &[String], environment: &[(String, String)]) -> Vec<String> {
+        let mut variables: Variables = environment.iter().cloned().collect();
+        let running = settings(args, &variables);
+        // The process also has the variables of systemd's manager.
+        variables.extend(self.variables.clone());
+        let next = settings(if self.is_exact { &self.args } else { args }, &variables);
+        let matters = |flag: &&String| !flag.starts_with("initial-cluster") && !flag.starts_with("takeover-");
+        let flags: BTreeSet<_> = running.keys().chain(next.keys()).filter(matters).collect();
+        flags
+            .into_iter()
+            .filter(|it| running.get(*it) != next.get(*it))
+            .map(|flag| format!("--{flag}"))
+            .collect()
     }
 
     pub(super) fn setting(&self, flag: &str) -> Option<&str> {
@@ -90,29 +122,29 @@ impl UnitCommand {
 
     pub(super) fn data_dir(&self) -> PathBuf {
         let default = format!("{}.etcd", self.setting("name").unwrap_or("default"));
-        self.path(self.setting("data-dir").unwrap_or(&default))
+        self.working_directory.join(self.setting("data-dir").unwrap_or(&default)).components().collect()
     }
+}
 
-    pub(super) fn wal_dir(&self) -> Option<PathBuf> {
-        self.setting("wal-dir").map(|path| self.path(path))
-    }
-
-    fn path(&self, path: &str) -> PathBuf {
-        self.working_directory.join(path).components().collect()
+/// A name such as `etcd-start.sh` may belong to a script, which `--version` might not keep from starting etcd.
+fn is_binary(word: &str) -> bool {
+    let name = word.rsplit('/').next().unwrap_or_default();
+    let is_executable = || {
+        let (path, mut start) = (Path::new(word).canonicalize().ok().filter(|it| it.is_file())?, [0; 4]);
+        std::fs::File::open(&path).and_then(|mut file| file.read_exact(&mut start)).ok()?;
+        Some(path.file_name()?.to_str()?.starts_with("etcd") && start == *b"\x7fELF")
+    };
+    let version =
+        name.strip_prefix("etcd").map(|rest| rest.trim_start_matches(|it| "-v.0123456789".contains(it)));
+    match word.starts_with('/').then(is_executable).flatten() {
+        Some(is_executable) => is_executable,
+        None => {
+            !word.contains('=') && !Path::new(word).is_dir() && (name == "etcd-rs" || version == Some(""))
+        }
     }
 }
 
 impl UnitContext<'_> {
-    /// A name such as `etcd-start.sh` belongs to a script, which `--version` might not keep from starting etcd.
-    fn is_binary(&self, word: &str) -> bool {
-        let name = word.rsplit('/').next().unwrap_or_default();
-        let version = name
-            .strip_prefix("etcd")
-            .map(|rest| rest.trim_start_matches(|letter| "-v.0123456789".contains(letter)));
-        self.binaries.iter().any(|it| it == word)
-            || (!word.contains('=') && (name == "etcd-rs" || version == Some("")))
-    }
-
     fn with_specifiers(&self, value: &str, is_exact: &mut bool) -> String {
         let stem = self.unit.trim_end_matches(".service");
         let (prefix, instance) = stem.split_once('@').unwrap_or((stem, ""));
@@ -144,7 +176,7 @@ impl UnitContext<'_> {
 }
 
 /// Splits a line into words, and removes their quotes.
-fn split(line: &str) -> Vec<String> {
+pub(super) fn split(line: &str) -> Vec<String> {
     let (mut words, mut word, mut quote, mut letters) = (Vec::new(), None::<String>, None, line.chars());
     while let Some(letter) = letters.next() {
         match letter {
@@ -196,10 +228,11 @@ fn settings(args: &[String], variables: &Variables) -> Variables {
 /// Reads a text as a unit, and as each file that the unit names.
 #[cfg(any(test, feature = "fuzzing"))]
 pub(super) fn decode(text: &str) {
-    let read = |_: &str| Ok(Some(text.to_owned()));
-    let context = UnitContext { unit: "etcd@a.service", host_name: "a", binaries: &[], read: &read };
+    let read = |_: &str| Some(text.to_owned());
+    let context = UnitContext { unit: "etcd@a.service", host_name: "a", read: &read };
     let unit = UnitText::parse(text).with("a.conf", String::new(), String::new());
-    drop(UnitCommand::read(&unit, &context).map(|command| (command.data_dir(), command.wal_dir())));
+    let command = UnitCommand::read(&unit, &context);
+    drop((command.data_dir(), command.changes(&[], &[])));
 }
 
 #[cfg(test)]
@@ -207,18 +240,15 @@ mod tests {
     use super::*;
 
     fn command(text: &UnitText) -> UnitCommand {
-        let read = |path: &str| {
-            Ok(match path {
-                "/etc/default/etcd" => {
-                    Some("ETCD_DATA_DIR=/file\nARGS=\"--a --data-dir /args\"\nB='b c'".to_owned())
-                }
-                "/etc/etcd.yml" => Some("{\"name\": yaml, data-dir: '/yaml/'}".to_owned()),
-                _ => None,
-            })
+        let read = |path: &str| match path {
+            "/etc/default/etcd" => {
+                Some("ETCD_DATA_DIR=/file\nARGS=\"--a --data-dir /args\"\nB='b c'".to_owned())
+            }
+            "/etc/etcd.yml" => Some("{\"name\": yaml, data-dir: '/yaml/'}".to_owned()),
+            _ => None,
         };
-        let context =
-            UnitContext { unit: "etcd@main.service", host_name: "db.example", binaries: &[], read: &read };
-        UnitCommand::read(text, &context).unwrap()
+        let context = UnitContext { unit: "etcd@main.service", host_name: "db.example", read: &read };
+        UnitCommand::read(text, &context)
     }
 
     #[test]
@@ -254,6 +284,20 @@ mod tests {
             let command = command(&UnitText::parse(&unit));
             assert_eq!((command.data_dir().to_str(), command.is_exact), (Some(expected), is_exact), "{unit}");
         }
+    }
+
+    #[test]
+    fn a_changed_flag_or_variable_is_named_unless_it_only_bootstraps() {
+        let unit = "Environment=ETCD_NAME=a ETCD_TAKEOVER_TO=etcd\nExecStart=/bin/etcd --data-dir /d --initial-cluster=x";
+        let command = command(&UnitText::parse(unit));
+        let changes = |args: &str, name: &str| {
+            let environment =
+                [("ETCD_NAME", name), ("ETCD_FROM_MANAGER", "1")].map(|(a, b)| (a.into(), b.into()));
+            command.changes(&split(args), &environment)
+        };
+        assert_eq!(changes("--data-dir=/d --initial-cluster=y", "a"), [""; 0]);
+        assert_eq!(changes("--data-dir=/d", "b"), ["--name"]);
+        assert_eq!(changes("--data-dir=/e --cert-file=c", "a"), ["--cert-file", "--data-dir"]);
     }
 
     #[test]

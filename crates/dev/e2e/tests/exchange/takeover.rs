@@ -186,6 +186,13 @@ async fn sole_member_there_and_back() {
         if round == 0 {
             assert_eq!((seen(&admin(&member).await).await, ids(&member).await), (expected.clone(), old_ids));
             assert!(member.data_dir().join("member/previous/snap/db").exists());
+            let mut check = Command::new(&programs().ctl);
+            let checked =
+                check.args(["check", "cluster", "--user=root:root", "--endpoints", &member.client_url()]);
+            assert!(
+                String::from_utf8_lossy(&checked.output().unwrap().stdout)
+                    .contains("member/previous has etcd's")
+            );
         }
         let mut maintenance = admin(&member).await.maintenance();
         for alarm in maintenance.alarm(pb::AlarmRequest::default()).await.unwrap().into_inner().alarms {
@@ -435,7 +442,7 @@ fn an_obstacle_leaves_the_old_program_serving_and_is_logged() {
         let mut member = cluster(1, 1, "http").remove(0).0;
         member.launch().await;
         let alone = member.scratch().join("etcd");
-        std::os::unix::fs::symlink(real_etcd().join("etcd"), &alone).unwrap();
+        fs::copy(real_etcd().join("etcd"), &alone).unwrap();
         for (variable, reason) in [
             (TO_ETCD, "ETCD_TAKEOVER_TO is etcd"),
             ("ETCD_TAKEOVER_DELAY=10", "ETCD_TAKEOVER_DELAY is invalid"),

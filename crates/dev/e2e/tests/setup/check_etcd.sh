@@ -33,7 +33,7 @@ wait_until sees_old_keys
 ctl del __etcd_v2/left
 index() { ctl endpoint status -w fields | grep '"RaftIndex"'; }
 before=$(index)
-[[ $(check m2) == *'MANUAL     [unit]'*'can replace m2, by the manual steps'* && $(index) == "$before" ]]
+[[ $(check m2) == *'MANUAL     [unit]'*'can replace m2, but not by switch-from-etcd'* && $(index) == "$before" ]]
 [[ $(check 2>&1) == *'several members run here'* ]]
 
 # etcd refuses to add a member in its first seconds.
@@ -131,11 +131,11 @@ umount /proc/meminfo
 [[ $(check m7) != *'[data]'* ]]
 mv m7/member/wal m7/wal
 ln -s ../wal m7/member/wal
-check m7 | grep '^MANUAL .*member/wal is a link or a mount point'
+finds m7 'member/wal is a link or a mount point'
 rm m7/member/wal
 mkdir m7/member/wal
 mount -t tmpfs tmpfs m7/member/wal
-check m7 | grep '^MANUAL .*member/wal is a link or a mount point'
+finds m7 'member/wal is a link or a mount point'
 
 # The flags of etcd 3.4 have no effect, but a proxy must not become a member.
 etcd-rs --proxy=off --logger=capnslog --debug=false --proxy-dial-timeout 1000 2>ours.log &

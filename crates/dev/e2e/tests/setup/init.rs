@@ -102,12 +102,7 @@ fn deploy_restore_and_the_rollback_continue_from_the_records_of_each_release() {
 }
 
 #[test]
-fn a_rollback_takes_the_present_command_and_data_of_the_unit() {
-    run_script("switch_edits.sh");
-}
-
-#[test]
-fn a_switch_takes_the_data_of_the_majority_and_survives_lost_hosts() {
+fn a_switch_survives_interruptions_and_spreads_no_diverged_data() {
     run_script("switch_faults.sh");
 }
 

@@ -1,8 +1,6 @@
 # Continues on the hosts that scripts/record-hosts has left with each release.
-# shellcheck disable=SC2016,SC2317 # Another shell expands $0, and wait_until calls the conditions.
+# shellcheck disable=SC2317 # wait_until calls the conditions.
 set -eux
-# The record of the switch identifies a host by its name.
-[ "$(uname -n)" = release ] || exec unshare --uts bash -c 'hostname release && exec bash "$0"' "$0"
 ip link set lo up
 setup=$ROOT/crates/dev/e2e/tests/setup
 export TEST_SHELL=$$ ETCDCTL_DIAL_TIMEOUT=1m ETCDCTL_COMMAND_TIMEOUT=1m

@@ -1,109 +1,125 @@
-# Tests the decisions of `switch-from-etcd` and `switch-to-etcd` on a real etcd.
+# Tests the decisions of `switch-from-etcd` and `switch-to-etcd` for one member of a real etcd, with a --wal-dir.
 . "$ROOT/crates/dev/e2e/tests/setup/switch_hosts.sh"
+data=$PWD/hosts/h1/data unit=hosts/h1/etc/systemd/system/etcd.service
+drop_in=$unit.d/zz-etcd-rs.conf
+has_flag() { grep -qe "$1" "/proc/$(<hosts/h1/pid)/cmdline"; }
+refuses() { # PATTERN DIRECTION
+    local before
+    before=$(cat hosts/h1/pid $unit.d/* 2>&1 || true)
+    fails "$1" "$2" h1
+    [[ $(cat hosts/h1/pid $unit.d/* 2>&1 || true) == "$before" ]]
+}
 
-# Regression: two clusters with the default peer URL passed as one, and the data of one replaced that of the other.
-for number in 4 5; do create $number; done
-start 4 5
-fails 'switch one cluster at a time' from h4 h5
+# Regression: two clusters with the default peer URL passed as one.
+create 1 --wal-dir="$PWD/hosts/h1/wal" --election-timeout=500
+create 2 --election-timeout=500
+start 1 2
+fails 'switch one cluster at a time' from h1 h2
 # Regression: on a host with two members, the error advised an argument that the command does not take.
-touch hosts/h4/sees_all
-fails 'Stop the other members on this host' from h4
-halt 5
-switch from --dry-run h4
-rm hosts/h4/sees_all
+cp hosts/h2/pid hosts/h1/sees
+refuses 'Stop the other members on this host' from
+halt 2
+says 'dry run' from --dry-run h1
 
 # A host is the same under another name. A name that is repeated does no harm.
-ln -s h4 hosts/alias
-fails 'names the same host' from h4 alias
-switch from --dry-run h4 h4
+ln -s h1 hosts/alias
+fails 'names the same host' from h1 alias
+switch from --dry-run h1 h1
 rm hosts/alias
-echo 100000000 >hosts/h4/memory
-fails 'PROBLEM .*memory' from h4
-echo 300000000 >hosts/h4/memory
+echo 100000000 >hosts/h1/memory
+refuses 'PROBLEM .*memory' from
+echo 300000000 >hosts/h1/memory
 
-# Regression: after a rollback by hand, another switch selected etcd-rs for etcd's data, and converted nothing.
-roll_back() {
-    rm -r hosts/h4/etc/systemd/system/etcd.service.d hosts/h4/data/member
-    cp -a "$(printf '%s\n' hosts/h4/data/member.etcd-2* | tail -n 1)" hosts/h4/data/member
-    start 4
-}
-touch broken
-fails 'etcd-rs has ended' from h4
-rm broken
-roll_back
-ctl 4 put a 1
-# Regression: the command reported a finished rollback, although the steps by hand had left the unit blocked.
-block=hosts/h4/etc/systemd/system/etcd.service.d/zz-etcd-rs-block.conf
-install -D /dev/null $block
-fails 'still blocks etcd.service' to h4
-rm $block
-switch to h4 | grep 'already switched to etcd,'
-switch from h4
-runs etcd-rs 4
-has 4 a 1
-
-# Regression: after the site had taken the member out of etcd's unit, the rollback reported success and did nothing.
-unit=hosts/h4/etc/systemd/system/etcd.service
-mv $unit.d moved
-sed -i 's|/data |/unused |' $unit
-fails 'etcd-rs runs here' to h4
-sed -i 's|/unused |/data |' $unit
-mv moved $unit.d
-
-# Regression: etcd's data was copied back before the release, and the rollback replaced it with the older original.
-halt 4
-sed -i s/'"Done"'/'"Blocked"'/ hosts/h4/etc/etcd-rs/.switch
-roll_back
-ctl 4 put a 2
-switch to h4
-halt 4
-start 4
-has 4 a 2
-halt 4
-
-create_cluster
-start 1 2 3
-# A file of the converted data needs several downloads.
-for key in {1..12}; do head -c 750000 /dev/urandom | base64 -w0 | ctl 1 put "large/$key"; done
-contents() { ctl "$1" get large/ --prefix | cksum; }
-members=$(ctl 1 member list) large=$(contents 1)
-fails 'missing: m3=' from h1 h2
-
-# If etcd-rs has never run, etcd gets its own files back, which needs no space and no restore tool.
-inode=$(stat -c %i hosts/h1/data/member/snap/db)
-touch broken
-fails 'switch-to-etcd h1 h2 h3' from h1 h2 h3
-rm broken
-mv bin/etcdutl .
-says 'unless etcd-rs has never run, the rollback needs' to h1 h2 h3
-mv etcdutl bin/
-runs etcd 1 2 3
-[[ $(ctl 1 member list) == "$members" && $(stat -c %i:%h hosts/h1/data/member/snap/db) == "$inode:1" ]]
-
-ctl 1 put a 3
-switch from h1 h2 h3
-runs etcd-rs 1 2 3
-for number in 1 2 3; do [[ $(contents $number) == "$large" && $(ctl $number member list) == "$members" ]]; done
-has 2 a 3
-
-# The first member lacks the last write. A repeated switch does not start it.
+# The check must see the flags of the next start.
+sed -i 's/$/ --max-txn-ops=77/' $unit
+refuses 'PROBLEM .*--max-txn-ops has changed' from
 halt 1
-wait_until ctl 2 put a 4
-switch from h1 h2 h3 | grep 'already switched to etcd-rs'
-has_ended 1
+refuses 'etcd does not run' from
+start 1
+install -D /dev/null $unit.d/zz-etcd-rs-block.conf
+refuses '0.1.6 has not finished' from
+refuses '0.1.6 has not finished' to
+rm -r $unit.d
+
+# If etcd-rs has never run, etcd keeps its files, and needs no restore tool.
+ctl 1 put a old
+members=$(ctl 1 member list)
+touch broken
+fails 'switch-to-etcd h1' from h1
+mv bin/etcdutl .
+switch to h1
+mv etcdutl bin/
+rm broken
+[[ $(ctl 1 member list) == "$members" && -z $(ls $unit.d) ]]
+says 'already run etcd,' to h1
+
+switch from h1
+runs etcd-rs 1
+[[ $(ctl 1 member list) == "$members" ]]
+has 1 a old
+says 'already run etcd-rs' from h1
+# Status 0 means that the member serves.
+halt 1
+switch from h1
+has 1 a old
 
 # Regression: the rollback missed etcd's binary only after the stop.
 mv bin/etcd .
-fails 'the rollback needs .*/bin/etcd;' to h1 h2 h3
+refuses 'bin/etcd is not etcd' to
 mv etcd bin/
-has 2 a 4
+mv bin/etcdutl .
+refuses 'a rollback needs the etcdutl' to
+mv etcdutl bin/
+sed -i 's|/etcd |/etcd-rs |' $unit
+refuses 'would not start etcd' to
+sed -i 's|/etcd-rs |/etcd |' $unit
 
-# Regression: the rollback started a dependent unit that the operator had stopped since the switch.
-rm hosts/h2/active/app.service
-switch to h1 h2 h3 2>warnings
-if grep ^Warning warnings; then exit 1; fi
-has 1 a 4
-runs etcd 1 2 3
-for number in 1 2 3; do [[ $(contents $number) == "$large" ]]; done
-[ ! -e hosts/h2/active/app.service ]
-halt 1 2 3
+# Regression: etcd got a flag that it rejects, and nothing served.
+sed -i '$s/$/ --console/' $drop_in
+refuses 'etcd rejects --console' to
+sed -i 's/--console/--max-request-bytes=88888/' $drop_in
+echo Environment=ETCD_QUOTA_BACKEND_BYTES=4GiB >>$unit
+refuses 'etcd rejects --quota-backend-bytes' to
+sed -i s/=4GiB/=1/ $unit
+says '^ADVICE .*above its quota' to --dry-run h1
+sed -i /^Environment/d $unit
+
+# Regression: the rollback of a stopped member deleted the writes of a switch that was finished by hand.
+sed -i /ETCD_TAKEOVER/d $drop_in
+ctl 1 put a new
+ctl 1 snapshot save night.db
+halt 1
+says 'keeps its flags in zz-etcd-flags.conf' to h1
+if grep ^ADVICE output; then exit 1; fi
+runs etcd 1
+has_flag max-request-bytes=88888
+has 1 a new
+
+# Regression: after a restore, the rollback took the member for one that had never run, and served etcd's old data.
+switch from h1
+has_flag max-request-bytes=88888
+ctl 1 put a later
+halt 1
+mv "$data/member" damaged
+mv hosts/h1/wal damaged/wal-dir
+refuses 'has no data' to
+etcd-rs-utl snapshot restore night.db --data-dir=restored --initial-{advertise-peer-urls=,cluster=default=}http://127.0.0.11:2380
+mv restored/member "$data/"
+switch to h1
+has 1 a new
+
+# Regression: the rollback converted the directory of the switch, although the unit had another one. This one is small.
+switch from h1
+ctl 1 put a latest
+mkdir moved
+mount -t tmpfs -o size=100m tmpfs moved
+etcd-rs-utl snapshot restore night.db --data-dir=moved/data --initial-{advertise-peer-urls=,cluster=default=}http://127.0.0.11:2380
+sed -i "s|$PWD/hosts/h1/|$PWD/moved/|g" $drop_in
+refuses 'the member runs on .*/h1/data, but its next start gets .*/moved/data' to
+halt 1
+says "^ADVICE .*the data's disk has" to --dry-run h1
+mount -o remount,size=1g moved
+switch to h1
+has 1 a new
+[ -e hosts/h1/active/app.service ]
+halt 1

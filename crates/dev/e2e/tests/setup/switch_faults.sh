@@ -1,11 +1,6 @@
-# Tests both directions of the switch with members that have diverged, and with hosts that are lost or new.
+# Tests both directions of the switch with interruptions, a member that has diverged, and hosts that are lost or new.
 . "$ROOT/crates/dev/e2e/tests/setup/switch_hosts.sh"
 drop_ins() { echo "hosts/h$1/etc/systemd/system/etcd.service.d"; }
-restore() { # TOOL NUMBER CLUSTER
-    mv "hosts/h$2/data" "$(mktemp -d replaced.XXXXXX)"
-    "$1" snapshot restore night.db --data-dir="hosts/h$2/data" --name="m$2" --initial-cluster="$3" \
-        --initial-advertise-peer-urls="http://127.0.0.1$2:2380"
-}
 # Changes a value in a stopped etcd's database, which has no checksums for values.
 change() { # NUMBER OLD NEW
     wait_until grep -q "$2" "hosts/h$1/data/member/snap/db"
@@ -13,50 +8,52 @@ change() { # NUMBER OLD NEW
     LC_ALL=C sed -i "s/$2/$3/g" "hosts/h$1/data/member/snap/db"
     start "$1"
 }
-# Kills a switch to etcd-rs after all members have stopped.
-interrupt() { # HOST...
-    # shellcheck disable=SC2016 # The host's shell expands the variables.
-    echo '[[ $* != *--whole-log* ]] || kill -KILL "$(<"$HOST/../../run.pid")"' >hosts/h1/fault
-    etcd-rs-utl switch-from-etcd --yes "$@" &
+# Kills a switch when it reaches a step on the second host.
+interrupt() { # STEP DIRECTION HOST...
+    echo "[[ \$* != *--step=$1* ]] || { kill -KILL \$(<$PWD/run.pid); exit 1; }" >hosts/h2/fault
+    etcd-rs-utl "switch-$2-etcd" --yes --wait=5m "${@:3}" &
     echo $! >run.pid
     if wait $!; then return 1; fi
-    rm hosts/h1/fault
+    rm hosts/h2/fault
 }
 create_cluster
 start 1 2 3
 ctl 1 put a healthy
-
-change 2 healthy damaged
-change 3 healthy spoiled
-fails 'no majority of the members agrees' from h1 h2 h3
-for number in 1 2 3; do wait_until ctl $number get a; done
-runs etcd 1 2 3
-change 2 damaged healthy
+members=$(ctl 1 member list)
+fails 'missing: m3=' from h1 h2
 
 # Regression: a host that was lost during a switch left the majority blocked.
-interrupt h1 h2 h3
+interrupt select from h1 h2 h3
+halt 3
+wait_until ctl 1 put b 1
 fails 'A lost host' to h1 h2 h9
-fails 'missing: m2=' to h1
-fails 'switch-to-etcd h1 h2$' from h1 h2
-says 'may stay blocked .*m3=' to h1 h2
-has 1 a healthy
-has_ended 3
+start 3
 switch to h1 h2 h3
 runs etcd 1 2 3
+[[ $(ctl 1 member list) == "$members" ]]
 
 # Regression: the data of a diverged member replaced that of the majority.
-says '^Warning: h3 is outvoted' from h1 h2 h3
-has 3 a healthy
+change 3 healthy spoiled
+fails 'differs (keys)' from h1 h2 h3
+for number in 1 2; do wait_until has $number a healthy; done
+change 3 spoiled healthy
+switch from h1 h2 h3
+runs etcd-rs 1 2 3
+[[ $(ctl 1 member list) == "$members" ]]
 
-# Regression: a member of another cluster passed for the voter with its name, and got this cluster's data.
+# Regression: a member of another cluster passed for the voter with its name.
 create 5 --name=m3 --election-timeout=500
 start 5
-fails 'h5: its member is no voter' to h1 h2 h5
+fails 'h5: its member is not in the cluster' to h1 h2 h5
 halt 5
 
-# A new host joins by the steps of migration.md.
+# Regression: a member without data made the rollback fail after the stop.
 halt 3
 fails 'missing: m3=' to h1 h2
+mv hosts/h3/data lost
+fails 'has no data' to h1 h2 h3
+
+# A new host joins by the steps of migration.md.
 wait_until ctl 1 member remove "$(ctl 1 member list | grep ', m3,' | cut -d, -f1)"
 wait_until ctl 1 member add m4 --peer-urls=http://127.0.0.14:2380
 cluster=m1=http://127.0.0.11:2380,m2=http://127.0.0.12:2380,m4=http://127.0.0.14:2380
@@ -66,38 +63,23 @@ mkdir "$(drop_ins 4)"
 printf '[Service]\nExecStart=\n%s\n' "$(sed "s|=[^ ]*|=$(type -P etcd-rs)|" hosts/h4/etc/systemd/system/etcd.service)" \
     >"$(drop_ins 4)/zz-etcd-rs.conf"
 start 4
-says 'already switched' from h1 h2 h4
-fails 'h3: its member is no voter' to h1 h2 h3 h4
+wait_until says 'already run etcd-rs' from h1 h2 h4
 
-# The longest log is from before a restore. It counts for nothing, but it also makes no majority with a restored one.
-ctl 1 snapshot save night.db
-ctl 4 put a later
-halt 1 2 4
-restore etcd-rs-utl 1 $cluster
-mv hosts/h2/data lost
-fails 'no majority .*different lives' to h1 h2 h4
-for number in 1 2 4; do
-    has_ended $number
-    [ ! -e "$(drop_ins $number)/zz-etcd-rs-block.conf" ]
-done
-restore etcd-rs-utl 2 $cluster
-says '^Warning: h4 is outvoted.*different lives' to h1 h2 h4
-runs etcd 1 2 4
-has 4 a healthy
-
-# Regression: a member without data made the rollback fail after the stop.
+# The other command ends an interrupted rollback. Otherwise the restarts of the other hosts would complete it some day.
+interrupt select to h1 h2 h4
+grep 'TO=etcd"' "$(drop_ins 1)/zz-etcd-rs.conf"
 switch from h1 h2 h4
-ctl 1 put a last
-halt 2
-rm -r hosts/h2/data
-says '^Warning: h2: .*has no data' to h1 h2 h4
-has 2 a last
+grep 'TO=etcd-rs"' "$(drop_ins 1)/zz-etcd-rs.conf"
 
-# Without a majority of the hosts, the steps of migration.md bring one member back.
-interrupt h1 h2 h4
-rm "$(drop_ins 1)/zz-etcd-rs-block.conf"
-restore bin/etcdutl 1 m1=http://127.0.0.11:2380
-start 1
-switch from --dry-run h1
-has 1 a healthy
+# A rollback needs no quorum, and takes the write that the first member lacks.
 halt 1
+wait_until ctl 2 put a last
+halt 2 4
+interrupt release to h1 h2 h4
+switch to h1 h2 h4
+runs etcd 1 2 4
+for number in 1 2 4; do
+    has $number a last
+    [[ -z $(ls "$(drop_ins $number)") && -e hosts/h$number/active/app.service ]]
+done
+halt 1 2 4

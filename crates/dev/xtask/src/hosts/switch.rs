@@ -9,8 +9,6 @@ use super::units::{install, property};
 use super::workstation::Workstation;
 
 const HOSTS: &str = "10.0.0.1 10.0.0.2 db3.example.com";
-/// A switch announces this many steps.
-const STEPS: usize = 5;
 const KILL: &str = "kill -KILL $run";
 
 /// Resumes as an application does, because a stopping etcd 3.4 may cancel the watch.
@@ -188,8 +186,10 @@ impl Site {
 
     /// After each interruption and a boot, the printed command first brings the old store back. Then a repeat finishes.
     fn interrupt_each_step(&mut self) -> Result<(), String> {
-        for (number, finishes) in (1..=STEPS).flat_map(|number| [(number, false), (number, true)]) {
-            let command = command_line(!self.runs_etcd);
+        // A switch restarts three members, and a rollback restarts them twice.
+        for (restart, finishes) in (1..=6).flat_map(|number| [(number, false), (number, true)]) {
+            let (command, number) =
+                (command_line(!self.runs_etcd), if self.runs_etcd { restart.min(3) } else { restart });
             if !self.workstation.interrupt(&command, number, KILL)? {
                 return Err(format!("`{command}` has no step {number}"));
             }
@@ -205,7 +205,7 @@ impl Site {
         Ok(())
     }
 
-    /// Prints the pause for 100 MB. Then a follower freezes after the check, and so lacks the last writes.
+    /// Prints the pause for 100 MB.
     #[expect(clippy::print_stderr, reason = "the pause is a result of the test")]
     fn switch_large_store(&mut self) -> Result<(), String> {
         self.workstation.as_client(
@@ -218,17 +218,7 @@ impl Site {
             let pause = self.workstation.shell("awk 'NR > 1 && $1 - last > most { most = $1 - last } { last = $1 } END { print most }' times")?;
             eprint!("(writes paused for {pause} s) ");
         }
-        let follower = self.workstation.ctl("endpoint status | grep -m1 ', false, false, ' | cut -d: -f2")?;
-        let follower =
-            self.hosts.iter().find(|host| follower.ends_with(&host.address)).ok_or("there is no follower")?;
-        let pid = property(follower, "etcd", "MainPID")?;
-        let freeze = format!(
-            "kill -STOP $run; ssh {} 'sudo -S kill -STOP {pid}' <password; sleep 5; kill -CONT $run; cat; wait $run",
-            follower.address
-        );
-        self.workstation.interrupt(&command_line(false), 1, &freeze)?;
-        self.runs_etcd = false;
-        self.expect_service()?;
+        self.switch()?;
 
         // Regression: the rollback dropped the flags that the operator had added to the drop-in.
         self.hosts[0].run(
@@ -255,7 +245,7 @@ impl Site {
             (
                 "mv /usr/local/bin/etcdutl /root/",
                 "mv /root/etcdutl /usr/local/bin/",
-                "which a rollback needs",
+                "a rollback needs the etcdutl",
             ),
         ] {
             host.run(harm)?;

@@ -97,7 +97,7 @@ impl Workstation {
             etcd-rs-utl {arguments} <password >steps &
             run=$! count=0
             while read -r line; do
-                [[ $line =~ ^node.:\\ [a-z]+ing|^node.:\\ the|^Restored|^[A-Z][a-z]+ing\\ (the\\ [udm]|etcd) ]] || continue
+                [[ $line =~ ^node.:\\ [a-z]+ing|^node.:\\ the|^Restored|^[A-Z][a-z]+ing\\ the\\ [udm]|:\\ restarting ]] || continue
                 [ $((count += 1)) != {step} ] || {{ sleep 0.05; {action}; echo interrupted; exit; }}
             done <steps
             wait $run"

@@ -80,13 +80,13 @@ impl Child {
                 }
             };
             let signal = tokio::select! {
-                           status = waiting => {
-            self.process = None;
-            return status;
-            }
-                           _ = self.interrupt.recv() => Signal::INT,
-                           _ = self.terminate.recv() => Signal::TERM,
-                       };
+                status = waiting => {
+                    self.process = None;
+                    return status;
+                }
+                _ = self.interrupt.recv() => Signal::INT,
+                _ = self.terminate.recv() => Signal::TERM,
+            };
             self.send(signal);
             self.is_ending = true;
             if !self.is_running() {

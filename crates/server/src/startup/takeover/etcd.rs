@@ -6,16 +6,19 @@ use std::process::{Command, Output, Stdio};
 /// The major, minor and patch number.
 type Release = [u32; 3];
 
+/// A binary of etcd.
 #[derive(Clone, Debug)]
-pub(super) struct Etcd {
+pub struct Etcd {
     pub(super) path: PathBuf,
     release: Release,
 }
 
 impl Etcd {
+    /// Asks the binary for its release.
+    ///
     /// # Errors
     /// The binary does not run, or is not etcd.
-    pub(super) fn examine(path: &Path) -> Result<Self, String> {
+    pub fn examine(path: &Path) -> Result<Self, String> {
         let refusal = |what: &str| format!("ETCD_TAKEOVER_FROM names {}, which {what}", path.display());
         let output = run(path, |command| command.arg("--version")).map_err(|error| {
             refusal(&format!("cannot be run: {error}. Name the binary of etcd by its full path"))
@@ -45,11 +48,11 @@ impl Etcd {
         ([3, 4, 21]..[3, 5, 0]).contains(&self.release) || self.release >= [3, 5, 6]
     }
 
-    /// Finds the `etcdutl` beside etcd, or the `etcdctl` of etcd 3.4. etcd finds no quorum on what another release has restored.
+    /// Finds the `etcdutl` of this release, or the `etcdctl` of etcd 3.4. etcd finds no quorum on what another release has restored.
     ///
     /// # Errors
     /// There is none.
-    pub(super) fn restore_tool(&self) -> Result<PathBuf, String> {
+    pub fn restore_tool(&self) -> Result<PathBuf, String> {
         let names = if self.release < [3, 6, 0] { &["etcdutl", "etcdctl"][..] } else { &["etcdutl"] };
         let fits = |tool: &PathBuf| {
             let Ok(output) = run(tool, |command| command.arg("version")) else { return false };
@@ -57,35 +60,38 @@ impl Etcd {
             !text.contains("etcd-rs")
                 && release(&text).is_some_and(|release| release[..2] == self.release[..2])
         };
-        names.iter().map(|name| self.path.with_file_name(name)).find(fits).ok_or_else(|| {
-            format!(
-                "a rollback needs the {} of etcd's release. Put it beside {}",
-                names.join(" or "),
-                self.path.display()
-            )
-        })
+        let linked = self.path.canonicalize().unwrap_or_default();
+        let places = [&*self.path, &*linked, Path::new("/usr/local/bin/etcd"), Path::new("/usr/bin/etcd")];
+        places
+            .iter()
+            .flat_map(|etcd| names.iter().map(|name| etcd.with_file_name(name)))
+            .find(fits)
+            .ok_or_else(|| {
+                format!(
+                    "a rollback needs the {} of etcd's release. Put it beside {}",
+                    names.join(" or "),
+                    self.path.display()
+                )
+            })
     }
 
     /// etcd parses its flags before it prints its version. It does not parse its variables and its file by then.
+    /// So `values` returns those of a flag, wherever they are set.
     ///
     /// # Errors
-    /// etcd rejects a flag of this process.
-    pub(super) fn check_flags(&self) -> Result<(), String> {
+    /// The name of what etcd rejects.
+    pub fn check_flags(&self, args: &[String], values: impl Fn(&str) -> Vec<String>) -> Result<(), String> {
         // Only etcd-rs accepts a unit in a size.
-        let sizes = [
-            ("ETCD_MAX_REQUEST_BYTES", "max-request-bytes"),
-            ("ETCD_QUOTA_BACKEND_BYTES", "quota-backend-bytes"),
-        ];
-        let sizes = sizes.into_iter().filter_map(|(name, flag)| {
-            std::env::var(name).ok().filter(|size| !size.is_empty()).map(|size| format!("--{flag}={size}"))
+        let sizes = ["max-request-bytes", "quota-backend-bytes"].into_iter().flat_map(|flag| {
+            let with_unit = values(flag).into_iter().filter(|size| size.ends_with(char::is_alphabetic));
+            with_unit.map(move |size| format!("--{flag}={size}"))
         });
         // A later `--version=false` would start etcd.
-        let args = std::env::args_os().skip(1).filter(|arg| {
-            let arg = arg.to_string_lossy();
-            !(arg.starts_with('-') && arg.trim_start_matches('-').starts_with("version"))
-        });
+        let args = args
+            .iter()
+            .filter(|arg| !(arg.starts_with('-') && arg.trim_start_matches('-').starts_with("version")));
         let output = run(&self.path, |command| command.arg("--version").args(sizes).args(args));
-        let output = output.map_err(|error| format!("{} cannot be run: {error}", self.path.display()))?;
+        let output = output.map_err(|error| format!("its start: {error}"))?;
         if output.status.success() {
             return Ok(());
         }
@@ -95,8 +101,7 @@ impl Etcd {
             .iter()
             .find_map(|before| text.lines().next()?.rsplit_once(before));
         let name = name.and_then(|(_, rest)| rest.split(':').next());
-        let flag = name.map_or("a flag".to_owned(), |name| format!("--{name}"));
-        Err(format!("etcd rejects {flag}. Change or remove it, and restart this member"))
+        Err(name.map_or("a flag".to_owned(), |name| format!("--{name}")))
     }
 }
 
@@ -114,7 +119,26 @@ fn release(text: &str) -> Option<Release> {
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::PermissionsExt as _;
+
     use super::*;
+
+    /// Regression: the etcdctl of 3.4 passed for an etcd 3.5, and the rollback then left etcd without a quorum.
+    #[test]
+    fn only_a_tool_of_the_same_minor_version_restores() {
+        let dir = tempfile::tempdir().unwrap();
+        let install = |name: &str, version: &str| {
+            let path = dir.path().join(name);
+            std::fs::write(&path, format!("#!/bin/sh\necho '{name} version: {version}'\n")).unwrap();
+            std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o755)).unwrap();
+            path
+        };
+        let etcd = Etcd { path: install("etcd", "2.40.2"), release: [2, 40, 2] };
+        install("etcdutl", "2.4.2");
+        etcd.restore_tool().unwrap_err();
+        let etcdctl = install("etcdctl", "2.40.0-rc.1");
+        assert_eq!(etcd.restore_tool(), Ok(etcdctl));
+    }
 
     #[test]
     fn only_releases_that_survive_a_crash_are_killed() {

@@ -7,6 +7,7 @@ use datadir::takeover::{Layout, Store};
 use resources::MemoryLimits;
 
 use super::etcd::Etcd;
+use super::settings;
 use crate::config::Config;
 use crate::startup::sole_member::lists_only_others;
 
@@ -32,7 +33,9 @@ pub(super) fn at_start(
     etcd.check_release()?;
     let restore_tool = etcd.restore_tool()?;
     if target == Store::Etcd {
-        return etcd.check_flags().map(|()| restore_tool);
+        let checked = etcd.check_flags(&settings::arguments(), settings::named_values);
+        let refusal = |flag| format!("etcd rejects {flag}. Change or remove it, and restart this member");
+        return checked.map(|()| restore_tool).map_err(refusal);
     }
     if let Some(distribution) = distribution(&config.data_dir) {
         return Err(format!(
@@ -78,7 +81,8 @@ pub(super) fn now(
 }
 
 /// The size of the database of either program.
-pub(super) fn data_bytes(data_dir: &Path) -> u64 {
+#[must_use]
+pub fn data_bytes(data_dir: &Path) -> u64 {
     fn size(path: &Path) -> u64 {
         match std::fs::read_dir(path) {
             Ok(entries) => entries.flatten().map(|entry| size(&entry.path())).sum(),

@@ -22,10 +22,16 @@ use super::protocol::{Action, Plan, Protocol, Wait, list};
 use super::status::{Answer, Stage, Status};
 use crate::config::Config;
 use crate::error::{Error, Result};
+use crate::startup::systemd;
 use crate::transport::security::Security;
 
 /// How often the log repeats what a member waits for.
 pub(super) const REMINDER: Duration = Duration::from_secs(60);
+pub(super) const HELD_BACK: &str = "the takeover is held back";
+const HAS_FAILED: &str = "an attempt has failed";
+/// After a log line with one of these texts, a member does not go on by itself.
+pub const NEEDS_OPERATOR: [&str; 2] = [HELD_BACK, HAS_FAILED];
+pub(super) const BY_HAND: &str = "follow \"Roll back to etcd\" in migration.md";
 const TICK: Duration = Duration::from_millis(100);
 const OBSTACLE_CHECK: Duration = Duration::from_secs(15);
 /// etcd hands over its leadership only after it has waited 7 s for open watches.
@@ -33,6 +39,7 @@ const CALL_PATIENCE: Duration = Duration::from_secs(8);
 const STOP_PATIENCE: Duration = Duration::from_millis(300);
 /// The time limit of a stage allows for a slow disk.
 const STAGE_MAX: Duration = Duration::from_secs(60);
+const STAGES: u32 = 4;
 const SLOW_BYTES_PER_SECOND: u64 = 2_000_000;
 const EVENTS_MAX: usize = 1024;
 
@@ -336,6 +343,8 @@ impl Parent {
         let (layout, target) = (self.setup.layout.clone(), self.setup.target);
         let seconds = obstacles::data_bytes(&layout.data_dir) / SLOW_BYTES_PER_SECOND;
         self.protocol.stage_max = STAGE_MAX + Duration::from_secs(seconds);
+        // Without a quorum, systemd is still waiting for the start, and would kill the conversion.
+        drop(systemd::extend_start(self.protocol.stage_max * STAGES));
         match layout.begin_work(self.protocol.status().attempt) {
             Ok(dir) => {
                 self.work_dir.clone_from(&dir);
@@ -432,7 +441,7 @@ impl Parent {
         }
         let to = target.to_string();
         match &reason {
-            (Some(reason), _) => tracing::warn!(to, reason, "the takeover is held back"),
+            (Some(reason), _) => tracing::warn!(to, reason, "{HELD_BACK}"),
             (None, Some(Wait::Delay(due))) => {
                 let in_seconds = due.saturating_sub(now).as_secs();
                 tracing::info!(
@@ -441,15 +450,15 @@ impl Parent {
                     "all members are ready, and the takeover begins after the delay"
                 );
             }
-            (None, Some(wait)) => tracing::info!(to, reason = describe(wait), "the takeover waits"),
+            (None, Some(wait)) => tracing::info!(to, reason = describe(wait, target), "the takeover waits"),
             (None, None) => {}
         }
         self.logged = Some((reason, Instant::now()));
     }
 }
 
-fn describe(wait: &Wait) -> String {
-    match wait {
+fn describe(wait: &Wait, target: Store) -> String {
+    let text = match wait {
         Wait::Members => "all members must be voters that have started".to_owned(),
         Wait::Ready(ids) => format!(
             "these members are not known to be ready: {}. Replace them; if they are replaced, read their logs and restart them",
@@ -458,9 +467,10 @@ fn describe(wait: &Wait) -> String {
         Wait::Answers(ids) => {
             format!("these members do not answer: {}. Start or remove them", list(ids.iter().copied()))
         }
-        Wait::Restart => "an attempt has failed. Remove the cause, and restart one member".to_owned(),
+        Wait::Restart => format!("{HAS_FAILED}. Remove the cause, and restart one member"),
         Wait::Delay(_) => "the delay has not ended".to_owned(),
-    }
+    };
+    if target == Store::Etcd { format!("{text}. If that is impossible, {BY_HAND}") } else { text }
 }
 
 fn undecided(missing: &str, target: Store) -> String {

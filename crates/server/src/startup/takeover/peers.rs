@@ -40,7 +40,7 @@ pub(super) struct Running {
 /// The program that responds at a peer URL.
 #[derive(Debug)]
 pub(super) enum Found {
-    Nobody,
+    Silent,
     Parent,
     Running(Running),
 }
@@ -64,16 +64,16 @@ impl Peers {
     }
 
     pub(super) async fn find(&self, urls: &[String]) -> Found {
-        let Some((head, body)) = self.call(urls, "/members", None).await else { return Found::Nobody };
+        let Some((head, body)) = self.call(urls, "/members", None).await else { return Found::Silent };
         let (Some(cluster_id), Ok(members)) = (hex(&head, CLUSTER_ID), serde_json::from_slice(&body)) else {
-            return if head.headers.contains_key(TAKEOVER) { Found::Parent } else { Found::Nobody };
+            return if head.headers.contains_key(TAKEOVER) { Found::Parent } else { Found::Silent };
         };
         // etcd accepts raft messages at this path by POST. etcd-rs does not have the path.
         let store = match self.call(urls, "/raft", None).await {
             Some((head, _)) if head.headers.contains_key(TAKEOVER) => return Found::Parent,
             Some((head, _)) if head.status == StatusCode::METHOD_NOT_ALLOWED => Store::Etcd,
             Some((head, _)) if head.status == StatusCode::NOT_FOUND => Store::EtcdRs,
-            _ => return Found::Nobody,
+            _ => return Found::Silent,
         };
         Found::Running(Running { store, cluster_id, members, attempt: hex(&head, TAKEOVER).unwrap_or(0) })
     }

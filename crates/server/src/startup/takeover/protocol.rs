@@ -50,6 +50,8 @@ const ROLL_CALL: Duration = Duration::from_secs(3);
 const CALLS_MAX: u32 = 3;
 /// A member counts as down if its last answer is older.
 const ANSWER_AGE_MAX: Duration = Duration::from_secs(1);
+/// Beyond this number, a member forgets the ids that its child does not list.
+const IDS_MAX: usize = 256;
 /// An attempt ends if one of its members is silent for this long.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
 
@@ -205,6 +207,12 @@ impl Protocol {
             return;
         }
         self.touched(now);
+        // Any process that reaches the port can invent ids.
+        if self.met.len().max(self.status.ready.len()) >= IDS_MAX {
+            let is_member = |id: &u64| self.members.as_ref().is_some_and(|members| members.contains(id));
+            self.met.retain(|id, _| is_member(id));
+            self.status.ready.retain(|id| is_member(id) || *id == self.status.id);
+        }
         self.met.entry(peer.id).or_insert(now);
         if peer.stage == Stage::Greeting {
             self.ready_since = None;

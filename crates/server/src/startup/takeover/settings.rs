@@ -45,13 +45,19 @@ impl Settings {
     }
 }
 
-/// The values of `--data-dir` in the arguments, the variables and the configuration file, even if other settings are invalid.
-pub(super) fn named_data_dirs() -> Vec<PathBuf> {
-    let args: Vec<String> = std::env::args_os().map(|arg| arg.to_string_lossy().into_owned()).collect();
-    let all = |flag, variable| flag_values(&args, flag).chain(std::env::var(variable));
-    let in_files = all("config-file", "ETCD_CONFIG_FILE")
-        .filter_map(|file| file_values(&std::fs::read_to_string(file).ok()?)?.remove("data-dir"));
-    all("data-dir", "ETCD_DATA_DIR").chain(in_files).map(PathBuf::from).collect()
+pub(super) fn arguments() -> Vec<String> {
+    std::env::args_os().skip(1).map(|arg| arg.to_string_lossy().into_owned()).collect()
+}
+
+/// The values of a flag in the arguments, the variables and the configuration file, even if other settings are invalid.
+pub(super) fn named_values(flag: &str) -> Vec<String> {
+    let args = arguments();
+    let all = |flag: &str| {
+        let variable = format!("ETCD_{}", flag.to_uppercase().replace('-', "_"));
+        Vec::from_iter(flag_values(&args, flag).chain(std::env::var(variable)))
+    };
+    let in_file = |file: String| file_values(&std::fs::read_to_string(file).ok()?)?.remove(flag);
+    all(flag).into_iter().chain(all("config-file").into_iter().filter_map(in_file)).collect()
 }
 
 fn flag_values<'a>(args: &'a [String], flag: &'a str) -> impl Iterator<Item = String> + 'a {

@@ -9,6 +9,7 @@
 //!
 //! No line of this log has the level `fatal`, because some start scripts delete the data after such a line.
 
+use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,18 +22,18 @@ use tokio::time::Instant;
 use super::child::{self, Child};
 use super::etcd::Etcd;
 use super::obstacles;
-use super::parent::{Parent, REMINDER, Setup};
+use super::parent::{BY_HAND, HELD_BACK, Parent, REMINDER, Setup};
 use super::peers::{Found, Peers, Running};
 use super::protocol::{Prepared, Protocol};
-use super::settings::{Settings, named_data_dirs};
+use super::settings::{Settings, named_values};
 use super::status::{Stage, Status};
 use crate::cluster::bootstrap::InitialCluster;
 use crate::config::flags::{self, TAKEOVER_VARIABLES};
 use crate::config::{ClusterState, Config, LogOutput, logging};
 use crate::transport::security::Security;
 
-/// A rollback only waits until the last member has started.
-const ROLLBACK_DELAY: Duration = Duration::from_secs(1);
+/// A rollback only waits until a rolling restart has ended.
+const ROLLBACK_DELAY_MAX: Duration = Duration::from_secs(5);
 const RETRY: Duration = Duration::from_millis(500);
 
 /// The error ends the process.
@@ -49,7 +50,9 @@ pub(crate) fn run() -> Option<ExitCode> {
         return None;
     }
     // etcd would fail on this directory with a fatal line.
-    if start.is_err() && named_data_dirs().iter().any(|dir| dir.join("member/FORMAT").exists()) {
+    if start.is_err()
+        && named_values("data-dir").iter().any(|dir| Path::new(dir).join("member/FORMAT").exists())
+    {
         return None;
     }
     let mut log = start.as_ref().map(|(_, config, _)| config.clone()).unwrap_or_default();
@@ -185,7 +188,7 @@ impl Start {
                 match found {
                     Found::Running(peer) => running.push(peer),
                     Found::Parent => waits = true,
-                    Found::Nobody => {}
+                    Found::Silent => {}
                 }
             }
             if !running.is_empty() || !waits {
@@ -216,7 +219,8 @@ impl Start {
                 Ok(self.parent(known, Store::Etcd, &etcd, security, child).run().await)
             }
             Err(reason) => {
-                tracing::warn!(reason, "this member cannot take part in a rollback until its next start");
+                let reason = format!("{reason}. Repair or replace this member. Otherwise {BY_HAND}");
+                tracing::warn!(to = "etcd", reason, "{HELD_BACK}");
                 Ok(as_ordinary_member())
             }
         }
@@ -236,8 +240,11 @@ impl Start {
         let prepared = record.as_ref().map(|it| Prepared { attempt: it.attempt, log_end: it.log_end });
         let (is_rollback, finished) = (target == Store::Etcd, layout.finished().map_or(0, |it| it.attempt));
         let status = Status { id, cluster_id, is_rollback, finished, stage, ..Status::default() };
-        let protocol =
-            Protocol::new(status, if is_rollback { ROLLBACK_DELAY } else { settings.delay }, prepared);
+        let protocol = Protocol::new(
+            status,
+            if is_rollback { settings.delay.min(ROLLBACK_DELAY_MAX) } else { settings.delay },
+            prepared,
+        );
         Parent::new(
             Setup { config, security, layout, target, members, record, restore_tool },
             protocol,
@@ -279,7 +286,7 @@ async fn only_etcd(etcd: &Etcd, reason: &str) -> Outcome {
     let mut child = new_child(etcd)?;
     child.start().map_err(|error| format!("start {}: {error}", etcd.path.display()))?;
     loop {
-        tracing::warn!(reason, "the takeover is held back");
+        tracing::warn!(reason, "{HELD_BACK}");
         if let Ok(status) = tokio::time::timeout(REMINDER, child.ended()).await {
             return Ok(child::exit_like(status));
         }

@@ -9,9 +9,9 @@ use serde_json::Value;
 use server::Config;
 use tls::{Settings, Side};
 
-use super::Report;
 use super::Severity::{Advice, Problem, Unchecked};
 use super::http::{self, FetchError};
+use super::{LOGIN, Report};
 
 /// etcd rejects writes at a member that is this many entries behind.
 const BEHIND_ENTRIES: f64 = 5000.0;
@@ -36,16 +36,28 @@ impl MemberMetrics {
 pub(super) async fn examine(
     config: &Config,
     certificate: Option<(PathBuf, PathBuf)>,
+    with_peers: bool,
     report: &mut Report,
 ) -> Option<MemberMetrics> {
     let peer = peer_settings(config);
     let mut urls = config.listen_client_http_urls.iter().chain(&config.listen_client_urls);
     let url = local(urls.find(|url| url.starts_with("http")).map_or("", String::as_str));
-    let Some((client, version)) = log_in(&url, config, certificate, &peer).await else {
-        let action =
-            "Repair etcd. If it needs a client certificate, name one on this host with --cert and --key.";
-        report.add(Problem, "health", format!("{url} does not respond to this check"), action);
-        return None;
+    let (client, version) = match log_in(&url, config, certificate, &peer).await {
+        Ok(found) => found,
+        Err(true) => {
+            let action = "Name a client's certificate on this host with --cert and --key.";
+            report.add(Problem, LOGIN, format!("{url} rejects the certificates of this check"), action);
+            return None;
+        }
+        Err(false) => {
+            report.add(
+                Problem,
+                "health",
+                format!("{url} does not respond to this check"),
+                "Repair the member.",
+            );
+            return None;
+        }
     };
     let get = async |path| http::get(&url, path, &client).await.unwrap_or_default();
     let (health, scrape) = (get("/health").await, Scrape::parse(&get("/metrics").await));
@@ -54,7 +66,7 @@ pub(super) async fn examine(
         report.add(
             Problem,
             "health",
-            format!("etcd is unhealthy: {}", health.trim()),
+            format!("the member is unhealthy: {}", health.trim()),
             "Repair the cluster first.",
         );
     }
@@ -63,9 +75,11 @@ pub(super) async fn examine(
         report.add(Problem, "version", format!("etcd has version {version}"), "Upgrade it to 3.4 or later.");
     }
     let v2_root = if config.enable_v2 { get("/v2/keys").await } else { String::new() };
+    // With authentication, the v2 API answers with an error.
+    report.member.has_v2_keys = v2_root.contains("\"nodes\"") || v2_root.contains("errorCode");
     let metrics = MemberMetrics { scrape, minor, v2_root };
     read_members(config, &peer, &metrics, report).await;
-    if !report.is_etcd_rs {
+    if with_peers {
         Box::pin(check_certificates(config, &url, &client, report)).await;
         let members = report.member.members.clone();
         let states = join_all(members.iter().map(|member| ask_member(member, &peer, &client))).await;
@@ -86,13 +100,13 @@ fn peer_settings(config: &Config) -> Settings {
 }
 
 /// Finds a certificate that the client port accepts, and returns it with etcd's version. No secret is sent, so the server is
-/// not verified.
+/// not verified. The error tells whether the port has rejected all certificates.
 async fn log_in(
     url: &str,
     config: &Config,
     certificate: Option<(PathBuf, PathBuf)>,
     peer: &Settings,
-) -> Option<(Settings, String)> {
+) -> Result<(Settings, String), bool> {
     let of = |settings: &Settings| {
         let as_client = settings.client_cert_file.clone().zip(settings.client_key_file.clone());
         as_client.or_else(|| settings.cert_file.clone().zip(settings.key_file.clone()))
@@ -103,16 +117,14 @@ async fn log_in(
         let settings = Settings { cert_file, key_file, insecure_skip_verify: true, ..Settings::default() };
         match http::get(url, "/version", &settings).await {
             Ok(page) => {
-                return Some((
-                    settings,
-                    serde_json::from_str::<Value>(&page).ok()?["etcdserver"].as_str()?.to_owned(),
-                ));
+                let page = serde_json::from_str::<Value>(&page).unwrap_or_default();
+                return Ok((settings, page["etcdserver"].as_str().ok_or(false)?.to_owned()));
             }
             Err(FetchError::Rejected(_)) => {}
-            Err(FetchError::Unreachable(_)) => break,
+            Err(FetchError::Unreachable(_)) => return Err(false),
         }
     }
-    None
+    Err(url.starts_with("https"))
 }
 
 async fn read_members(config: &Config, peer: &Settings, metrics: &MemberMetrics, report: &mut Report) {
@@ -227,7 +239,7 @@ fn judge(
                 Advice,
                 "members",
                 text,
-                "It gets the data of the most up-to-date member. Look at its disk and its network.",
+                "That lengthens the pause. Look at its disk and its network.",
             );
         }
         (Ok(None), _) if !is_own => {

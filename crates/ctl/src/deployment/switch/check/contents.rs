@@ -12,9 +12,9 @@ use boltdb::Reader;
 use prost::Message as _;
 use server::Config;
 
-use super::Report;
 use super::Severity::{Advice, Manual, Problem, Unchecked};
 use super::cluster::MemberMetrics;
+use super::{OTHER_WAYS, Report};
 
 /// The clients below write all the time, so the first records show them.
 const RECORDS_READ: usize = 50_000;
@@ -33,24 +33,20 @@ struct Contents {
 pub(super) fn examine(config: &Config, metrics: Option<&MemberMetrics>, report: &mut Report) {
     let database = config.data_dir.join("member/snap/db");
     if !database.exists() {
-        let text = format!("this host does not see {}", database.display());
         return report.add(
             Manual,
             "data",
-            text,
-            "etcd runs in a container. Convert its volume by hand; see migration.md.",
+            format!("this host does not see {}", database.display()),
+            OTHER_WAYS,
         );
     }
-    let log = report.member.wal_dir.as_ref().and_then(|it| it.strip_prefix(&report.member.data_dir).ok());
-    let log = log.into_iter().flat_map(Path::ancestors).filter(|part| *part != Path::new(""));
-    let parts: Vec<_> =
-        ["member", "member/snap", "member/wal"].map(Path::new).into_iter().chain(log).collect();
+    let parts = ["member", "member/snap", "member/wal"].map(Path::new);
     if let Some(part) = parts.into_iter().find(|part| is_elsewhere(&config.data_dir, part)) {
         let text = format!(
             "{} is a link or a mount point, so the data would leave its disk",
             config.data_dir.join(part).display()
         );
-        report.add(Manual, "data", text, "Convert the data directory by hand; see migration.md.");
+        report.add(Problem, "data", text, "Name that disk in --data-dir or --wal-dir instead.");
     }
     let contents =
         read(&database).or_else(|_| read(&database)).or_else(|_| read(&database)).unwrap_or_else(|error| {
@@ -67,8 +63,6 @@ pub(super) fn examine(config: &Config, metrics: Option<&MemberMetrics>, report: 
         report.add(Problem, "alarms", text, "Remove its cause, and run `etcdctl alarm disarm`.");
     }
     let v2_root = metrics.map_or("", |metrics| &metrics.v2_root);
-    // With authentication, the v2 API answers with an error.
-    report.member.has_v2_keys = v2_root.contains("\"nodes\"") || v2_root.contains("errorCode");
     if report.member.has_v2_keys {
         let action = "They stay available, and also show under __etcd_v2/ in the v3 API. After a rollback, only v3 has them.";
         report.add(Advice, "v2", "the store has keys of the v2 API", action);
@@ -93,7 +87,8 @@ pub(super) fn examine(config: &Config, metrics: Option<&MemberMetrics>, report: 
         );
     }
     if contents.has_kubernetes {
-        let action = "Running pods are unaffected. Controllers may restart, because they lose their leases.";
+        let action =
+            "Running pods are unaffected. After a long pause, controllers lose their leases and restart.";
         report.add(Advice, "clients", "the Kubernetes API is down during the pause", action);
     }
     if let Some(minor) = metrics.map(|metrics| metrics.minor).filter(|minor| contents.has_auth && *minor < 7)
@@ -108,7 +103,7 @@ pub(super) fn examine(config: &Config, metrics: Option<&MemberMetrics>, report: 
     }
 }
 
-/// A switch renames `member`, and creates the new one beside it.
+/// A takeover exchanges `member` with a new directory beside it.
 fn is_elsewhere(data_dir: &Path, part: &Path) -> bool {
     let (Ok(parent), Ok(part)) = (fs::metadata(data_dir), fs::symlink_metadata(data_dir.join(part))) else {
         return false;

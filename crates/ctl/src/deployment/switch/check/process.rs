@@ -5,11 +5,9 @@ use std::path::{Path, PathBuf};
 
 use crate::failure::{Failure, Outcome};
 
-pub(crate) const SEVERAL_MEMBERS: &str = "several members run here";
-
 #[derive(Debug)]
-pub(super) struct MemberProcess {
-    pub(super) pid: u32,
+pub(crate) struct MemberProcess {
+    pub(crate) pid: u32,
     /// Its binary, which may have been replaced since.
     pub(super) binary: PathBuf,
     /// The database or the lock that it holds open, by its path in the process.
@@ -19,11 +17,14 @@ pub(super) struct MemberProcess {
 }
 
 impl MemberProcess {
+    pub(crate) fn all() -> Vec<Self> {
+        let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
+        entries.filter_map(|entry| Self::read(entry.file_name().to_str()?.parse().ok()?)).collect()
+    }
+
     /// The member that runs on a data directory, or else the only one. An etcd goes before an etcd-rs.
-    pub(super) fn find(data_dir: Option<&Path>) -> Outcome<Option<Self>> {
-        let pids =
-            fs::read_dir("/proc")?.flatten().filter_map(|entry| entry.file_name().to_str()?.parse().ok());
-        let mut found: Vec<Self> = pids.filter_map(Self::read).collect();
+    pub(crate) fn find(data_dir: Option<&Path>) -> Outcome<Option<Self>> {
+        let mut found = Self::all();
         if let Some(data_dir) = data_dir {
             let data_dir = data_dir.canonicalize().map_err(crate::deployment::init::failed(data_dir))?;
             found.retain(|process| process.data_dir() == data_dir);
@@ -32,14 +33,16 @@ impl MemberProcess {
         }
         if found.len() > 1 {
             let directories: Vec<String> = found.iter().map(|it| format!("{:?}", it.data_dir())).collect();
-            let text =
-                format!("{SEVERAL_MEMBERS}; name one of their data directories: {}", directories.join(", "));
+            let text = format!(
+                "several members run here; name one of their data directories: {}",
+                directories.join(", ")
+            );
             return Err(Failure::error(text));
         }
         Ok(found.pop())
     }
 
-    /// `None` for any other process, such as a proxy or a client.
+    /// `None` for any other process, such as a proxy, a client, or our parent of an etcd.
     fn read(pid: u32) -> Option<Self> {
         let path = |name: &str| PathBuf::from(format!("/proc/{pid}/{name}"));
         let binary = fs::read_link(path("exe")).ok()?;
@@ -58,28 +61,36 @@ impl MemberProcess {
         }
         let mut files =
             fs::read_dir(path("fd")).ok()?.flatten().filter_map(|entry| fs::read_link(entry.path()).ok());
-        let data_file =
-            files.find(|file| file.ends_with("member/snap/db") || file.ends_with("member/LOCK"))?;
+        let is_ours = binary.file_name()?.to_str()?.starts_with("etcd-rs");
+        let data_file = files.find(|file| {
+            (file.ends_with("member/LOCK") || (file.ends_with("member/snap/db") && !is_ours))
+                && !file.iter().any(|part| part == "member.converting")
+        })?;
         let variable =
             |word: String| word.split_once('=').map(|(name, value)| (name.to_owned(), value.to_owned()));
         let environment = words("environ")?.into_iter().filter_map(variable).collect();
         Some(Self { pid, binary, data_file, args: args.collect(), environment })
     }
 
-    pub(super) fn path(&self, name: &str) -> PathBuf {
+    pub(crate) fn path(&self, name: &str) -> PathBuf {
         PathBuf::from(format!("/proc/{}/{name}", self.pid))
+    }
+
+    /// Where this process finds an absolute path of the member, whose unit may have mounts of its own.
+    pub(crate) fn in_root(&self, path: &Path) -> PathBuf {
+        self.path("root").join(path.strip_prefix("/").unwrap_or(path))
     }
 
     pub(super) fn is_etcd_rs(&self) -> bool {
         self.data_file.ends_with("LOCK")
     }
 
-    fn data_dir(&self) -> &Path {
+    pub(crate) fn data_dir(&self) -> &Path {
         self.data_file.ancestors().nth(if self.is_etcd_rs() { 2 } else { 3 }).unwrap_or(&self.data_file)
     }
 
     /// The words of a line in its status, such as `Uid`.
-    pub(super) fn status(&self, name: &str) -> Vec<String> {
+    pub(crate) fn status(&self, name: &str) -> Vec<String> {
         let text = fs::read_to_string(self.path("status")).unwrap_or_default();
         let line = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
         line.unwrap_or_default().split_whitespace().map(str::to_owned).collect()

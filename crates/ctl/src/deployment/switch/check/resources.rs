@@ -7,15 +7,16 @@ use server::Config;
 use super::Report;
 use super::Severity::{Problem, Unchecked};
 use super::cluster::MemberMetrics;
+use crate::deployment::switch::unit::Unit;
 use crate::printer::si;
 
 /// The sizing of limits.md.
 const BASE_BYTES: u64 = 256 << 20;
 const KEY_BYTES: u64 = 80;
-/// A stopping etcd waits 7 s for open watches. The members then need some seconds to start and to elect a leader.
-const FIXED_SECONDS: u64 = 10;
-/// One core converts this many bytes per second for one member, and a link of 1 Gbit/s sends them.
-const BYTES_PER_SECOND: u64 = 50_000_000;
+/// The members stop etcd, agree, start again and elect a leader in this time.
+const FIXED_SECONDS: u64 = 2;
+/// One slow core converts this many bytes per second.
+const BYTES_PER_SECOND: u64 = 100_000_000;
 
 #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "the metrics are sizes")]
 fn size(metrics: &MemberMetrics, name: &str) -> Option<u64> {
@@ -26,7 +27,12 @@ pub(super) fn data_bytes(metrics: &MemberMetrics) -> Option<u64> {
     size(metrics, "etcd_mvcc_db_total_size_in_use_in_bytes")
 }
 
-pub(super) fn examine(config: &Config, metrics: Option<&MemberMetrics>, report: &mut Report) {
+pub(super) fn examine(
+    config: &Config,
+    unit: Option<&Unit>,
+    metrics: Option<&MemberMetrics>,
+    report: &mut Report,
+) {
     let keys = metrics.and_then(|metrics| size(metrics, "etcd_debugging_mvcc_keys_total"));
     let (Some(bytes), Some(keys)) = (report.data_bytes, keys) else {
         return report.add(
@@ -36,11 +42,10 @@ pub(super) fn examine(config: &Config, metrics: Option<&MemberMetrics>, report: 
             "",
         );
     };
-    let members = report.member.members.len().max(1) as u64;
-    report.member.pause_seconds = FIXED_SECONDS + (bytes * members).div_ceil(BYTES_PER_SECOND);
+    report.member.pause_seconds = FIXED_SECONDS + bytes.div_ceil(BYTES_PER_SECOND);
 
-    // Any host may have to convert the data for all members. A rollback needs a second copy.
-    let needed = bytes * 2 * members + config.disk_reserve_bytes + BASE_BYTES;
+    // The member demands this space for its conversion. A rollback also needs space for etcd's log.
+    let needed = server::takeover::data_bytes(&config.data_dir) * 2 + config.disk_reserve_bytes + BASE_BYTES;
     if let Ok(disk) = rustix::fs::statvfs(&config.data_dir)
         && disk.f_bavail * disk.f_frsize < needed
     {
@@ -49,9 +54,10 @@ pub(super) fn examine(config: &Config, metrics: Option<&MemberMetrics>, report: 
             si(disk.f_bavail * disk.f_frsize),
             si(needed)
         );
-        report.add(Problem, "disk", text, "Free some space, or compact etcd's history.");
+        report.add(Problem, "disk", text, "Free some space, or compact and defragment etcd.");
     }
-    let unit_limit = report.member.unit.as_ref().and_then(|unit| unit.memory_bytes_max);
+    let unit_limit =
+        ["MemoryMax", "MemoryLimit"].iter().filter_map(|name| unit?.property(name).parse().ok()).min();
     let (limit, needed) = (host_memory().into_iter().chain(unit_limit).min(), BASE_BYTES + keys * KEY_BYTES);
     if let Some(limit) = limit.filter(|limit| *limit < needed) {
         let text = format!("the member has {} of memory, but {keys} keys need {}", si(limit), si(needed));

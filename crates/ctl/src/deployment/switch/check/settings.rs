@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use server::Config;
 
 use super::Report;
-use super::Severity::{Advice, Manual, Problem};
+use super::Severity::{Advice, Problem};
 use super::process::MemberProcess;
 use crate::failure::{Failure, Outcome};
 
@@ -73,7 +73,13 @@ impl Launch {
     }
 }
 
-pub(super) fn examine(process: &MemberProcess, launch: &Launch, config: &Config, report: &mut Report) {
+pub(super) fn examine(
+    process: &MemberProcess,
+    launch: &Launch,
+    config: &Config,
+    has_unit: bool,
+    report: &mut Report,
+) {
     if config.force_new_cluster {
         let text = "--force-new-cluster is set, so the next start splits the cluster";
         report.add(Problem, "flags", text, "Remove it, and restart etcd.");
@@ -83,11 +89,7 @@ pub(super) fn examine(process: &MemberProcess, launch: &Launch, config: &Config,
             "this member is alone, but --initial-cluster lists only others, so etcd-rs may refuse to start";
         report.add(Problem, "flags", text, "List only this member there, and restart etcd.");
     }
-    if !report.member.has_log_inside() {
-        let text = "etcd's --wal-dir is outside its data directory";
-        report.add(Manual, "flags", text, "Convert the data directory by hand; see migration.md.");
-    }
-    let result = match report.member.unit.is_some() {
+    let result = match has_unit {
         true => check_in_sandbox(process, launch),
         false => server::check_keys(config).map_err(|error| error.to_string()),
     };

@@ -82,6 +82,16 @@ fn a_failed_roll_call_forgets_the_absent_member() {
 }
 
 #[test]
+fn invented_ids_are_forgotten_but_members_are_not() {
+    let mut protocol = greeted();
+    for id in 10..10_000 {
+        protocol.told(&status(id, Stage::Greeting), Duration::ZERO);
+    }
+    assert!(protocol.status().ready.len() < 1000 && protocol.met.len() < 1000);
+    assert!(matches!(protocol.wait(Duration::ZERO), Some(Wait::Delay(_))));
+}
+
+#[test]
 fn other_voters_or_another_life_in_a_log_end_the_attempt() {
     let report = |members: &[u64], life: &[(u64, u64)]| Report {
         members: members.iter().copied().collect(),

@@ -32,6 +32,8 @@ use crate::failure::{Failure, Outcome};
 use crate::flags::{Flag, Parsed};
 
 const WAIT: &str = "2m";
+/// Each wait may include a greeting, the delay and a roll call, however fast the members are.
+const PROTOCOL_TIME: Duration = Duration::from_secs(10);
 /// A member that does not serve may be the reason for a rollback, so a rollback waits only this long for it.
 const PATIENCE: Duration = Duration::from_secs(20);
 /// A member that follows a decision of the others also reports an obstacle, but only for some seconds.
@@ -50,7 +52,11 @@ const FLAGS: [Flag; 6] = [
     DRY_RUN,
     KEY,
     Flag::string("step", "", "internal: the command passes this to its copy on each host"),
-    Flag::string("wait", WAIT, "how long a restart or the conversion may take"),
+    Flag::string(
+        "wait",
+        WAIT,
+        "how long a restart or the conversion may take, beyond 10 s for the members to agree",
+    ),
     Flag::bool("yes", "restart the members without asking"),
 ];
 
@@ -99,7 +105,8 @@ async fn run(invocation: Invocation, target: Store) -> Outcome {
     if let Some(step) = parsed.get("step") {
         return Box::pin(step::run(step, words.first().map(String::as_str), target, parsed)).await;
     }
-    let waits = Waits { limit: hosts::wait_limit(parsed, WAIT)?, directory: "" };
+    let waits =
+        Waits { limit: hosts::wait_limit(parsed, WAIT)?.saturating_add(PROTOCOL_TIME), directory: "" };
     let names = words.iter().flat_map(|address| [" ".to_owned(), quoted(address.as_ref())]).collect();
     let hosts = connect(words)?;
     let members = on_each(&hosts, |host| MemberHost::find(host, target, parsed))?;
@@ -149,7 +156,7 @@ impl Switch<'_> {
             chosen(&|state| target == Store::Etcd && (state.has_our_binary || !self.is_done(state)));
         if converting.is_empty() && releasing.is_empty() {
             report(format!("These hosts already run {target}, so nothing was changed."));
-            return Ok(());
+            return self.expect_service(&states);
         }
         let consequence = match (target, converting.is_empty()) {
             (Store::EtcdRs, _) => {
@@ -171,6 +178,12 @@ impl Switch<'_> {
             report("This was a dry run, so nothing was changed.");
             return Ok(());
         }
+        // The members of an interrupted run go on by themselves.
+        if self.settled()?.iter().zip(&states).any(|(now, then)| now.has_etcd_data != then.has_etcd_data) {
+            return Err(Failure::error(
+                "the members have converted their data meanwhile; repeat the command",
+            ));
+        }
         let (direction, old) = if target == Store::Etcd { ("from", "etcd-rs") } else { ("to", "etcd") };
         let reversal = format!("etcd-rs-utl switch-{direction}-etcd{}", self.names);
         report(format!("If this run does not finish, repeat it, or bring {old} back with:\n  {reversal}"));
@@ -182,14 +195,30 @@ impl Switch<'_> {
             self.restart(releasing.iter().map(|(member, _)| *member), Step::Release)?;
             self.wait_for_target()
         };
-        change().map_err(|failure| {
+        let states = change().map_err(|failure| {
             with_advice(
                 failure,
                 &format!("Repeat the command to go on. To bring {old} back, run:\n  {reversal}"),
             )
         })?;
+        self.expect_service(&states)?;
         let units = BTreeSet::from_iter(self.members.iter().map(|member| member.unit.as_str()));
         report(format!("The cluster runs {target}, in {}.", Vec::from_iter(units).join(", ")));
+        Ok(())
+    }
+
+    /// A member that was stopped has only now told who it is.
+    fn expect_service(&self, states: &[UnitState]) -> Outcome {
+        membership::expect_one_cluster(&self.members, states, self.target)?;
+        if states.iter().any(|state| state.report.is_full) {
+            return Err(Failure::error(format!(
+                "the members run {}, but the alarm NOSPACE rejects writes",
+                self.target
+            ))
+            .with_hint(
+                "Raise --quota-backend-bytes, or compact and defragment. Then run `etcdctl alarm disarm`.",
+            ));
+        }
         Ok(())
     }
 
@@ -240,10 +269,11 @@ impl Switch<'_> {
         for (member, _) in down.iter().filter(|_| !up.is_empty()) {
             if self.target == Store::Etcd && step == Step::Select {
                 drop(
-                    member.wait_until_serving(Waits { limit: self.waits.limit.min(PATIENCE), ..self.waits }),
+                    member
+                        .wait_until_serving(Waits { limit: self.waits.limit.min(PATIENCE), ..self.waits })?,
                 );
             } else {
-                member.wait_until_serving(self.waits)?;
+                member.wait_until_serving(self.waits)??;
             }
         }
         for (member, _) in up {
@@ -252,12 +282,12 @@ impl Switch<'_> {
                 break;
             }
             member.restart(step)?;
-            member.wait_until_serving(self.waits)?;
+            member.wait_until_serving(self.waits)??;
         }
         Ok(())
     }
 
-    fn wait_for_target(&self) -> Outcome {
+    fn wait_for_target(&self) -> Outcome<Vec<UnitState>> {
         let (mut states, mut held_since) = (Vec::new(), None);
         let waited = self.waits.poll(&self.target.to_string(), || {
             states = on_each(&self.members, MemberHost::running_state)?;
@@ -272,7 +302,7 @@ impl Switch<'_> {
         })?;
         let target = self.target;
         let text = match waited {
-            Ok(true) => return Ok(()),
+            Ok(true) => return Ok(states),
             Ok(false) => format!("the members cannot switch to {target}"),
             Err(_) => {
                 let limit = crate::go::Duration::from(self.waits.limit);

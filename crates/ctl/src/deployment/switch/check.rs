@@ -66,7 +66,9 @@ pub(super) struct MemberFacts {
 pub(super) struct Report {
     pub(super) findings: Vec<Finding>,
     pub(super) is_etcd_rs: bool,
+    /// Whether the member has a quorum, and no alarm but NOSPACE.
     pub(super) is_healthy: bool,
+    pub(super) is_full: bool,
     /// The size of the live data.
     pub(super) data_bytes: Option<u64>,
     pub(super) member: MemberFacts,

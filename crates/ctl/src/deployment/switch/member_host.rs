@@ -77,16 +77,16 @@ impl<'a> MemberHost<'a> {
         Ok(())
     }
 
-    /// Waits until the member serves, as either store.
-    pub(super) fn wait_until_serving(&self, waits: Waits<'_>) -> Outcome {
+    /// Waits until the member serves, as either store. The inner error says that it runs, but does not serve yet.
+    pub(super) fn wait_until_serving(&self, waits: Waits<'_>) -> Outcome<Outcome> {
         let served = waits.poll(self.host.name(), || {
             let state = self.running_state()?;
             Ok(state.serving().map(drop).ok_or_else(|| state.describe("it")))
         })?;
-        served.map_err(|reason| {
+        Ok(served.map_err(|reason| {
             let limit = crate::go::Duration::from(waits.limit);
             let text = format!("the member is not back after {limit}, which --wait can extend: {reason}");
             self.host.failure_with_log(&self.unit, &text)
-        })
+        }))
     }
 }

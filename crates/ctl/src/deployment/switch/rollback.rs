@@ -1,6 +1,5 @@
 //! Whether etcd can start in a unit, before a rollback restarts anything. This never starts etcd.
 
-use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
 use datadir::takeover::Store;
@@ -23,27 +22,40 @@ const WAL_BYTES: u64 = 128_000_000;
 pub(super) fn examine(unit: &Unit, process: Option<&MemberProcess>, data_dir: &Path, report: &mut Report) {
     report.keep_only_login();
     let (now, next) = (unit.command(), unit.etcd_command());
-    if next.binary.is_empty() || next.is_etcd_rs() || next.args != now.args {
-        let text = format!("the command in {} would not start etcd with the member's flags", next.file);
+    if next.binary.is_empty() || next.is_etcd_rs() {
+        let text = format!("the command in {} would not start etcd", next.file);
         let action =
             format!("Name etcd's binary there. If this cluster has not switched from etcd, {BY_HAND}.");
         return report.add(Problem, "unit", text, action);
     }
-    let file = |path: &Path| std::fs::metadata(path).map(|it| (it.dev(), it.ino())).ok();
-    if let Some(process) =
-        process.filter(|it| now.is_exact && file(&it.in_root(&now.data_dir())) != file(data_dir))
-    {
-        let (running, named) = (process.data_dir().display(), now.data_dir());
-        let text = format!("the member runs on {running}, but its next start gets {}", named.display());
+    let places = |command: &UnitCommand| (command.data_dir(), command.setting("wal-dir").map(str::to_owned));
+    if places(&now) != places(&next) {
+        let text = format!("etcd would get another --data-dir or --wal-dir from {}", next.file);
+        report.add(Problem, "data", text, format!("Name the right ones both there and in {}.", now.file));
+    }
+    if let Some(text) = process.and_then(|process| unit.other_data_dir(process)) {
         let action = format!(
             "Correct the settings. If the latter has the right data, run `systemctl stop {}`.",
             unit.name
         );
         report.add(Problem, "data", text, action);
     }
-    if now.is_exact && !data_dir.join("member/snap").exists() && !data_dir.join("member/state").exists() {
+    if !data_dir.join("member/snap").exists() && !data_dir.join("member/state").exists() {
         let action = format!("Replace or remove this member first. Without a quorum, {BY_HAND}.");
-        report.add(Problem, "data", format!("{} has no data", data_dir.display()), action);
+        let (severity, doubt) =
+            if now.is_exact { (Problem, "") } else { (Advice, ", unless the unit passes another directory") };
+        report.add(severity, "data", format!("{} has no data{doubt}", data_dir.display()), action);
+    }
+    if [&now, &next]
+        .iter()
+        .any(|it| it.setting("force-new-cluster").is_some_and(|it| !["false", "0"].contains(&it)))
+    {
+        report.add(
+            Problem,
+            "flags",
+            "--force-new-cluster is set, so a restart splits the cluster",
+            "Remove it.",
+        );
     }
     let Ok(etcd) = Etcd::examine(&next.path()) else {
         return report.add(
@@ -53,13 +65,16 @@ pub(super) fn examine(unit: &Unit, process: Option<&MemberProcess>, data_dir: &P
             "Install etcd again.",
         );
     };
-    if let Err(flag) =
-        etcd.check_flags(&next.args, |flag| Vec::from_iter(next.setting(flag).map(str::to_owned)))
-    {
-        let action = format!("Change or remove it in {}, or in the files that it uses.", now.file);
+    // etcd first runs with the flags of our drop-in.
+    let rejected = [&now, &next].into_iter().find_map(|command| {
+        let values = |flag: &str| Vec::from_iter(command.setting(flag).map(str::to_owned));
+        Some((etcd.check_flags(&command.args, values).err()?, command))
+    });
+    if let Some((flag, command)) = rejected {
+        let action = format!("Change or remove it in {}, or in the files that it uses.", command.file);
         // A wrapper may pass other flags. The member checks those at its start.
         report.add(
-            if next.is_exact { Problem } else { Advice },
+            if command.is_exact { Problem } else { Advice },
             "flags",
             format!("etcd rejects {flag}"),
             action,
@@ -68,6 +83,10 @@ pub(super) fn examine(unit: &Unit, process: Option<&MemberProcess>, data_dir: &P
     if !data_dir.join("member/snap/db").is_file() {
         for obstacle in [etcd.restore_tool().err(), unit.selecting(Store::Etcd).err()].into_iter().flatten() {
             report.add(Problem, "rollback", obstacle, "");
+        }
+        if let Some(error) = now.refusal() {
+            let text = format!("etcd-rs converts the data, but rejects the settings: {error}");
+            report.add(Problem, "flags", text, "Change or remove that setting until the rollback has ended.");
         }
         warn_of_losses(&next, data_dir, report);
     }

@@ -81,7 +81,7 @@ impl UnitState {
 pub(super) async fn run(step: &str, unit: Option<&str>, target: Store, parsed: &Parsed) -> Outcome {
     let step = Step::ALL.into_iter().find(|it| it.name() == step);
     let (step, name) = match (step, unit) {
-        (Some(Step::Find), None) => return say(find(parsed.on("dry-run"))?),
+        (Some(Step::Find), None) => return say(find(target == Store::Etcd && !parsed.on("dry-run"))?),
         (Some(step), Some(name)) if step != Step::Find => (step, name),
         _ => return Err(Failure::bad_args("only the command itself passes --step")),
     };
@@ -94,6 +94,10 @@ pub(super) async fn run(step: &str, unit: Option<&str>, target: Store, parsed: &
             unit.restart()
         }
         Step::Release => {
+            let state = Box::pin(state(&unit, None, parsed)).await?;
+            if !state.has_etcd_data || state.is_converting {
+                return Err(Failure::error("the member has begun to convert its data meanwhile"));
+            }
             if let Some(text) = unit.kept_flags() {
                 unit.write(FLAGS_DROP_IN, &text)?;
                 say(format!(
@@ -111,7 +115,7 @@ pub(super) async fn run(step: &str, unit: Option<&str>, target: Store, parsed: &
 }
 
 /// The unit with our drop-in, or else that of the running member, or else `etcd.service`.
-fn find(is_dry_run: bool) -> Outcome<String> {
+fn find(may_reload: bool) -> Outcome<String> {
     if let Some(name) = unit::with_drop_in(BLOCK_DROP_IN).first() {
         return Err(Failure::error(format!("a switch of etcd-rs 0.1.6 has not finished, and blocks {name}"))
             .with_hint("Install 0.1.6 again, and finish or undo that switch with it."));
@@ -123,7 +127,15 @@ fn find(is_dry_run: bool) -> Outcome<String> {
                 Failure::error("the member is not the main process of a systemd unit")
                     .with_hint(check::OTHER_WAYS)
             })?,
-            Ok(None) => "etcd.service".to_owned(),
+            Ok(None) => {
+                // A site with a unit of its own disables that of the distribution, which may have another store.
+                let unit =
+                    Unit::read("etcd.service").filter(|unit| unit.property("UnitFileState") != "disabled");
+                unit.map(|unit| unit.name).ok_or_else(|| {
+                    Failure::error("no member runs here, and no unit etcd.service is enabled")
+                        .with_hint(format!("Start the member's unit. {NEW_HOST}"))
+                })?
+            }
             Err(_) => {
                 return Err(Failure::error("several members run here").with_hint(
                     "Stop the other members on this host, and repeat the command. Start them again once it asks for confirmation.",
@@ -132,12 +144,8 @@ fn find(is_dry_run: bool) -> Outcome<String> {
         },
         names => return Err(Failure::error(format!("several units have {DROP_IN}: {}", names.join(", ")))),
     };
-    let unit = Unit::read(&name).ok_or_else(|| {
-        Failure::error(format!("no member runs here, and there is no unit {name}"))
-            .with_hint(format!("Name only the hosts of the members. {NEW_HOST}"))
-    })?;
-    // systemd lists a new drop-in only after a reload, which the switch would cause anyway.
-    if unit.property("NeedDaemonReload") == "yes" && !is_dry_run {
+    // systemd lists a new drop-in only after a reload, which a rollback would cause anyway. The check refuses a pending one.
+    if may_reload && Unit::read(&name).is_some_and(|unit| unit.property("NeedDaemonReload") == "yes") {
         unit::reload()?;
     }
     Ok(name)
@@ -148,7 +156,12 @@ async fn state(unit: &Unit, target: Option<Store>, parsed: &Parsed) -> Outcome<U
     let (command, main, process) = (unit.command(), unit.main_process(), unit.member_process());
     let has_our_binary = command.is_etcd_rs() || main.is_some_and(|it| it.is_ours);
     let mut report = match &process {
-        Some(process) => Box::pin(check::examine(process, parsed, target == Some(Store::EtcdRs))).await?,
+        Some(process) => match Box::pin(check::examine(process, parsed, target == Some(Store::EtcdRs))).await
+        {
+            // A takeover may end the process at any time.
+            Err(_) if target.is_none() && !process.path("cwd").exists() => Report::default(),
+            report => report?,
+        },
         None => Report::default(),
     };
     let data_dir = match &process {
@@ -173,14 +186,16 @@ async fn state(unit: &Unit, target: Option<Store>, parsed: &Parsed) -> Outcome<U
     let has = |name| data_dir.join(name).exists();
     let log = if main.is_some() { takeover_log(unit) } else { Vec::new() };
     let last = log.last().map_or("", String::as_str);
+    // An interrupted conversion leaves its directory, which only the next parent deletes.
+    let is_parent =
+        main.is_some_and(|it| it.is_ours && (it.rolls_back || process.is_none())) && !report.is_healthy;
     Ok(UnitState {
         report,
-        has_ended: unit.property("SubState") == "auto-restart"
-            || (main.is_none() && unit.property("Job").is_empty()),
+        has_ended: main.is_none() && unit.property("Job").is_empty(),
         has_our_binary,
         rolls_back: command.takeover_target() == Some(Store::Etcd) || main.is_some_and(|it| it.rolls_back),
         has_etcd_data,
-        is_converting: main.is_some() && has("member.converting") && !has("member/PREPARED"),
+        is_converting: is_parent && has("member.converting") && !has("member/PREPARED"),
         is_held_back: server::takeover::NEEDS_OPERATOR.iter().any(|text| last.contains(text)),
         log,
     })

@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::io::{ErrorKind, Write as _};
-use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -33,6 +33,8 @@ pub(super) struct Unit {
     text: UnitText,
     /// The output of `systemctl show`.
     properties: String,
+    /// The variables that systemd gives all units, as the lines of a file.
+    shared_variables: String,
 }
 
 /// The names of the units that have this drop-in.
@@ -57,7 +59,9 @@ pub(super) fn reload() -> Outcome {
 impl Unit {
     pub(super) fn read(name: &str) -> Option<Self> {
         let [text, properties] = ["cat", "show"].map(|verb| systemctl(&[verb, "--", name]).ok());
-        Some(Self { name: name.to_owned(), text: UnitText::parse(&text?), properties: properties? })
+        let (text, shared_variables) =
+            (UnitText::parse(&text?), systemctl(&["show-environment"]).unwrap_or_default());
+        Some(Self { name: name.to_owned(), text, properties: properties?, shared_variables })
     }
 
     /// The unit whose main process is this member, or is our parent of it.
@@ -97,6 +101,19 @@ impl Unit {
             .unwrap_or_default()
     }
 
+    /// Why the next start would not get the data directory of the running member.
+    pub(super) fn other_data_dir(&self, process: &MemberProcess) -> Option<String> {
+        let (command, running) = (self.command(), process.data_dir());
+        let file = |path: &Path| fs::metadata(process.in_root(path)).map(|it| (it.dev(), it.ino())).ok();
+        (command.is_exact && file(&command.data_dir()) != file(running)).then(|| {
+            format!(
+                "the member runs on {}, but its next start gets {}",
+                running.display(),
+                command.data_dir().display()
+            )
+        })
+    }
+
     /// The command of the next start.
     pub(super) fn command(&self) -> UnitCommand {
         self.command_with(&self.text)
@@ -119,7 +136,15 @@ impl Unit {
             output.status.success().then(|| String::from_utf8_lossy(&output.stdout).into_owned())
         };
         let host_name = fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
-        UnitCommand::read(text, &UnitContext { unit: &self.name, host_name: host_name.trim(), read: &read })
+        UnitCommand::read(
+            text,
+            &UnitContext {
+                unit: &self.name,
+                host_name: host_name.trim(),
+                variables: &self.shared_variables,
+                read: &read,
+            },
+        )
     }
 
     /// The text of [`DROP_IN`] for a target, with the operator's edits. `None` if the unit itself names our binary.
@@ -133,7 +158,7 @@ impl Unit {
         }
         let ours = std::env::current_exe().unwrap_or_default().with_file_name("etcd-rs");
         let line = etcd.line.replacen(&etcd.binary, &ours.to_string_lossy(), 1);
-        let new = format!("{HEADER}\n[Service]\nExecStart=\nExecStart={line}");
+        let new = format!("{HEADER}\n{}\n[Service]\nExecStart=\nExecStart={line}", seal(&line));
         let from = etcd.path().display().to_string().replace('%', "%%");
         let variables = [("FROM", &*from), ("DELAY", DELAY), ("TO", &target.to_string())]
             .map(|(name, value)| format!("\nEnvironment=\"ETCD_TAKEOVER_{name}={value}\""));
@@ -148,7 +173,7 @@ impl Unit {
         Ok(Some(text))
     }
 
-    /// The text of [`FLAGS_DROP_IN`], if [`DROP_IN`] has more than the unit's own command. So a rollback changes no setting.
+    /// The text of [`FLAGS_DROP_IN`], if the operator has edited [`DROP_IN`]. Otherwise the unit's own command counts again.
     pub(super) fn kept_flags(&self) -> Option<String> {
         let ours = self.text.drop_in(DROP_IN)?;
         let [our_command, own] =
@@ -159,9 +184,12 @@ impl Unit {
         };
         let lines = without_variables(ours).into_iter().filter(|line| !line.starts_with('#'));
         let text = Vec::from_iter(lines.map(for_etcd)).join("\n");
-        if text
-            .split_whitespace()
-            .eq(format!("[Service] ExecStart= ExecStart={}", own.line).split_whitespace())
+        let has_only = |line: &str| {
+            text.split_whitespace().eq(format!("[Service] ExecStart= ExecStart={line}").split_whitespace())
+        };
+        let is_sealed = ours.lines().any(|line| line == seal(&our_command.line));
+        if has_only(&own.line)
+            || (is_sealed && has_only(&our_command.line.replacen(&our_command.binary, &own.binary, 1)))
         {
             return None;
         }
@@ -204,13 +232,17 @@ impl Unit {
     pub(super) fn restart(&self) -> Outcome {
         reload()?;
         drop(systemctl(&["reset-failed", "--", &self.name]));
-        if self.main_process().is_none() {
+        let is_running = self.main_process().is_some();
+        // `start` would wait for the end of `RestartSec`.
+        if !is_running && self.property("SubState") != "auto-restart" {
             return systemctl(&["start", "--no-block", "--", &self.name]).map(drop);
         }
         // In the default mode, systemd would also restart the units that require this one, such as Patroni's.
         systemctl(&["restart", "--no-block", "--job-mode=ignore-requirements", "--", &self.name])?;
         let start = Instant::now();
-        while Self::read(&self.name).is_some_and(|now| now.property("MainPID") == self.property("MainPID")) {
+        while is_running
+            && Self::read(&self.name).is_some_and(|now| now.property("MainPID") == self.property("MainPID"))
+        {
             if start.elapsed() > STOP_MAX {
                 return Err(Failure::error(format!("{} does not stop", self.name)));
             }
@@ -225,6 +257,11 @@ impl Unit {
 pub(super) struct MainProcess {
     pub(super) is_ours: bool,
     pub(super) rolls_back: bool,
+}
+
+/// This comment tells an edit of the drop-in's command from an edit of the unit's.
+fn seal(command: &str) -> String {
+    format!("# The checksum of the unedited command is {:08x}.", crc32c::crc32c(command.as_bytes()))
 }
 
 /// The lines of a drop-in, except those that only set a variable of the takeover.
@@ -248,7 +285,12 @@ mod tests {
             text.with(name, format!("/u/etcd.service.d/{name}"), (*content).to_owned())
         };
         let text = drop_ins.iter().fold(UnitText::parse(own), add);
-        Unit { name: "etcd.service".to_owned(), text, properties: String::new() }
+        Unit {
+            name: "etcd.service".to_owned(),
+            text,
+            properties: String::new(),
+            shared_variables: String::new(),
+        }
     }
 
     fn selected(unit: &Unit, target: Store) -> String {
@@ -281,6 +323,15 @@ mod tests {
         let second = unit(OWN, &[(FLAGS_DROP_IN, &first), (DROP_IN, &(again + " --second"))]);
         assert!(second.kept_flags().unwrap().contains("LimitNOFILE=9"));
         assert!(second.etcd_command().args.ends_with(&["--first", "--second"].map(str::to_owned)));
+    }
+
+    #[test]
+    fn a_rollback_takes_the_edited_command_of_the_unit_unless_the_drop_in_has_edits_too() {
+        let (text, edited) =
+            (selected(&unit(OWN, &[]), Store::EtcdRs), OWN.replace("--name", "--cert-file=c --name"));
+        let first_flag = |drop_in: &str| unit(&edited, &[(DROP_IN, drop_in)]).etcd_command().args.remove(0);
+        assert_eq!(first_flag(&text), "--cert-file=c");
+        assert_eq!(first_flag(&text.replace("--name", "--ours --name")), "--ours");
     }
 
     #[test]

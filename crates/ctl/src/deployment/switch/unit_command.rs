@@ -13,10 +13,26 @@ use crate::deployment::init::env_file;
 
 type Variables = BTreeMap<String, String>;
 
+/// Stands for the value of a specifier or a variable that only systemd knows.
+const UNKNOWN: &str = "\u{fffd}";
+const SET_BY_SYSTEMD: [&str; 9] = [
+    "CACHE_DIRECTORY",
+    "CONFIGURATION_DIRECTORY",
+    "CREDENTIALS_DIRECTORY",
+    "HOME",
+    "LOGNAME",
+    "LOGS_DIRECTORY",
+    "RUNTIME_DIRECTORY",
+    "STATE_DIRECTORY",
+    "USER",
+];
+
 /// What the text of a unit refers to.
 pub(super) struct UnitContext<'a> {
     pub(super) unit: &'a str,
     pub(super) host_name: &'a str,
+    /// The variables of all units, as the lines of a file.
+    pub(super) variables: &'a str,
     /// Reads the files that match a pattern. `None` if there is none.
     pub(super) read: &'a dyn Fn(&str) -> Option<String>,
 }
@@ -47,9 +63,11 @@ impl UnitCommand {
                 values.map(|(_, value)| context.with_specifiers(&value, &mut is_exact)).collect::<Vec<_>>()
             });
         let assignments = assignments.iter().flat_map(|line| split(line));
-        let mut variables: Variables = assignments
-            .filter_map(|word| word.split_once('=').map(|(name, value)| (name.to_owned(), value.to_owned())))
-            .collect();
+        let mut variables = Variables::from(SET_BY_SYSTEMD.map(|name| (name.to_owned(), UNKNOWN.to_owned())));
+        variables.extend(env_file::values(context.variables));
+        variables.extend(assignments.filter_map(|word| {
+            word.split_once('=').map(|(name, value)| (name.to_owned(), value.to_owned()))
+        }));
         for pattern in &files {
             let found = (context.read)(pattern.trim_start_matches('-'));
             is_exact &= found.is_some() || pattern.starts_with('-');
@@ -69,7 +87,9 @@ impl UnitCommand {
 
         let working_directory =
             Path::new("/").join(directories.last().map_or("", |it| it.trim_start_matches('-')));
-        is_exact &= working_directory != Path::new("/~");
+        is_exact &= working_directory != Path::new("/~")
+            && !args.iter().any(|arg| arg.contains(UNKNOWN))
+            && text.values("UnsetEnvironment").is_empty();
         let mut settings = settings(&args, &variables);
         if let Some(path) = settings.get("config-file").filter(|path| !path.is_empty()) {
             let found = (context.read)(&working_directory.join(path).to_string_lossy());
@@ -102,10 +122,15 @@ impl UnitCommand {
 
     /// The flags whose values differ from those of a running process. Those of the bootstrap have no effect any more.
     pub(super) fn changes(&self, args: &[String], environment: &[(String, String)]) -> Vec<String> {
-        let mut variables: Variables = environment.iter().cloned().collect();
+        let mut variables: Variables =
+            environment.iter().filter(|(_, value)| !value.is_empty()).cloned().collect();
         let running = settings(args, &variables);
-        // The process also has the variables of systemd's manager.
-        variables.extend(self.variables.clone());
+        // A wrapper may add any variable.
+        if self.is_exact {
+            variables.clear();
+        }
+        let known = self.variables.iter().filter(|(_, value)| !value.is_empty() && !value.contains(UNKNOWN));
+        variables.extend(known.map(|(name, value)| (name.clone(), value.clone())));
         let next = settings(if self.is_exact { &self.args } else { args }, &variables);
         let matters = |flag: &&String| !flag.starts_with("initial-cluster") && !flag.starts_with("takeover-");
         let flags: BTreeSet<_> = running.keys().chain(next.keys()).filter(matters).collect();
@@ -114,6 +139,14 @@ impl UnitCommand {
             .filter(|it| running.get(*it) != next.get(*it))
             .map(|flag| format!("--{flag}"))
             .collect()
+    }
+
+    /// Why etcd-rs would not start with these settings, if they are certain. This changes the working directory.
+    pub(super) fn refusal(&self) -> Option<String> {
+        std::env::set_current_dir(&self.working_directory).ok().filter(|()| self.is_exact)?;
+        let variables = self.variables.clone().into_iter().filter(|(name, _)| name.starts_with("ETCD_"));
+        let error = server::flags::settings_from(&self.args, &Vec::from_iter(variables)).err()?;
+        error.lines().next().map(str::to_owned)
     }
 
     pub(super) fn setting(&self, flag: &str) -> Option<&str> {
@@ -148,6 +181,8 @@ impl UnitContext<'_> {
     fn with_specifiers(&self, value: &str, is_exact: &mut bool) -> String {
         let stem = self.unit.trim_end_matches(".service");
         let (prefix, instance) = stem.split_once('@').unwrap_or((stem, ""));
+        let machine_id =
+            value.contains("%m").then(|| (self.read)("/etc/machine-id")).flatten().unwrap_or_default();
         let (mut result, mut letters) = (String::new(), value.chars());
         while let Some(letter) = letters.next() {
             if letter != '%' {
@@ -158,6 +193,7 @@ impl UnitContext<'_> {
                 Some('%') | None => "%",
                 Some('H') => self.host_name,
                 Some('l') => self.host_name.split('.').next().unwrap_or_default(),
+                Some('m') => machine_id.trim(),
                 Some('n') => self.unit,
                 Some('N') => stem,
                 Some('p') => prefix,
@@ -167,7 +203,7 @@ impl UnitContext<'_> {
                 Some('t') => "/run",
                 Some(_) => {
                     *is_exact = false;
-                    "unknown"
+                    UNKNOWN
                 }
             };
         }
@@ -229,7 +265,7 @@ fn settings(args: &[String], variables: &Variables) -> Variables {
 #[cfg(any(test, feature = "fuzzing"))]
 pub(super) fn decode(text: &str) {
     let read = |_: &str| Some(text.to_owned());
-    let context = UnitContext { unit: "etcd@a.service", host_name: "a", read: &read };
+    let context = UnitContext { unit: "etcd@a.service", host_name: "a", variables: text, read: &read };
     let unit = UnitText::parse(text).with("a.conf", String::new(), String::new());
     let command = UnitCommand::read(&unit, &context);
     drop((command.data_dir(), command.changes(&[], &[])));
@@ -247,7 +283,12 @@ mod tests {
             "/etc/etcd.yml" => Some("{\"name\": yaml, data-dir: '/yaml/'}".to_owned()),
             _ => None,
         };
-        let context = UnitContext { unit: "etcd@main.service", host_name: "db.example", read: &read };
+        let context = UnitContext {
+            unit: "etcd@main.service",
+            host_name: "db.example",
+            variables: "ETCD_SHARED=1",
+            read: &read,
+        };
         UnitCommand::read(text, &context)
     }
 
@@ -277,7 +318,9 @@ mod tests {
                 false,
             ),
             (format!("{file}ExecStart=/opt/etcd-start.sh --data-dir=/no"), "/file", false),
-            (format!("{file}ExecStart=/bin/etcd --name=%m"), "/file", false),
+            (format!("{file}ExecStart=/bin/etcd --name=%m"), "/file", true),
+            (format!("{file}ExecStart=/bin/etcd --name=%b"), "/file", false),
+            (format!("{file}ExecStart=/bin/etcd --key-file=${{HOME}}/a"), "/file", false),
             ("WorkingDirectory=~\nExecStart=/bin/etcd".to_owned(), "/~/default.etcd", false),
             ("EnvironmentFile=/run/generated\nExecStart=/bin/etcd".to_owned(), "/default.etcd", false),
         ] {
@@ -291,13 +334,26 @@ mod tests {
         let unit = "Environment=ETCD_NAME=a ETCD_TAKEOVER_TO=etcd\nExecStart=/bin/etcd --data-dir /d --initial-cluster=x";
         let command = command(&UnitText::parse(unit));
         let changes = |args: &str, name: &str| {
-            let environment =
-                [("ETCD_NAME", name), ("ETCD_FROM_MANAGER", "1")].map(|(a, b)| (a.into(), b.into()));
+            let environment = [("ETCD_NAME", name), ("ETCD_SHARED", "1"), ("ETCD_EMPTY", "")]
+                .map(|(a, b)| (a.into(), b.into()));
             command.changes(&split(args), &environment)
         };
         assert_eq!(changes("--data-dir=/d --initial-cluster=y", "a"), [""; 0]);
         assert_eq!(changes("--data-dir=/d", "b"), ["--name"]);
         assert_eq!(changes("--data-dir=/e --cert-file=c", "a"), ["--cert-file", "--data-dir"]);
+    }
+
+    #[test]
+    fn a_removed_variable_is_a_change_but_a_value_that_only_systemd_knows_is_none() {
+        let changes = |unit: &str| {
+            let environment = [("ETCD_NAME", "abc"), ("ETCD_SHARED", "1")].map(|(a, b)| (a.into(), b.into()));
+            command(&UnitText::parse(&format!("{unit}\nExecStart=/bin/etcd"))).changes(&[], &environment)
+        };
+        assert_eq!(changes(""), ["--name"]);
+        assert_eq!(
+            [changes("Environment=ETCD_NAME=%m"), changes("Environment=ETCD_NAME=%b")].concat(),
+            [""; 0]
+        );
     }
 
     #[test]

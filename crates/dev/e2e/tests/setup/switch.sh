@@ -57,7 +57,10 @@ switch from h1
 runs etcd-rs 1
 [[ $(ctl 1 member list) == "$members" ]]
 has 1 a old
+# An interrupted conversion has left its directory.
+mkdir "$data/member.converting"
 says 'already run etcd-rs' from h1
+rmdir "$data/member.converting"
 # Status 0 means that the member serves.
 halt 1
 switch from h1
@@ -72,7 +75,19 @@ refuses 'a rollback needs the etcdutl' to
 mv etcdutl bin/
 sed -i 's|/etcd |/etcd-rs |' $unit
 refuses 'would not start etcd' to
-sed -i 's|/etcd-rs |/etcd |' $unit
+sed -i 's|/etcd-rs |/etcd |; s|/data |/other |' $unit
+refuses 'etcd would get another --data-dir' to
+sed -i 's|/other |/data |' $unit
+
+# Regression: a rollback did not finish, the site added flags to the unit, and the next switch dropped them.
+echo '[[ $* != *--step=release* ]] || exit 1' >hosts/h1/fault
+fails 'Repeat the command' to h1
+rm hosts/h1/fault
+sed -i s/ops=77/ops=78/ $unit
+refuses 'still overrides it' from
+switch to h1
+switch from h1
+has_flag max-txn-ops=78
 
 # Regression: etcd got a flag that it rejects, and nothing served.
 sed -i '$s/$/ --console/' $drop_in
@@ -82,6 +97,10 @@ echo Environment=ETCD_QUOTA_BACKEND_BYTES=4GiB >>$unit
 refuses 'etcd rejects --quota-backend-bytes' to
 sed -i s/=4GiB/=1/ $unit
 says '^ADVICE .*above its quota' to --dry-run h1
+sed -i 's/=ETCD_QUOTA.*/=ETCD_MEMORY_LIMIT_BYTES=much/' $unit
+refuses 'rejects the settings' to
+sed -i 's/=ETCD_MEMORY.*/=ETCD_FORCE_NEW_CLUSTER=true/' $unit
+refuses 'splits the cluster' to
 sed -i /^Environment/d $unit
 
 # Regression: the rollback of a stopped member deleted the writes of a switch that was finished by hand.
@@ -122,4 +141,13 @@ mount -o remount,size=1g moved
 switch to h1
 has 1 a new
 [ -e hosts/h1/active/app.service ]
+
+# A store at its quota rolls back, but the command does not end green.
+switch from h1
+echo Environment=ETCD_QUOTA_BACKEND_BYTES=1 >>$unit
+halt 1
+start 1
+if ctl 1 put a full; then exit 1; fi
+fails 'NOSPACE rejects writes' to h1
+runs etcd 1
 halt 1

@@ -240,11 +240,12 @@ impl Start {
         let prepared = record.as_ref().map(|it| Prepared { attempt: it.attempt, log_end: it.log_end });
         let (is_rollback, finished) = (target == Store::Etcd, layout.finished().map_or(0, |it| it.attempt));
         let status = Status { id, cluster_id, is_rollback, finished, stage, ..Status::default() };
-        let protocol = Protocol::new(
-            status,
-            if is_rollback { settings.delay.min(ROLLBACK_DELAY_MAX) } else { settings.delay },
-            prepared,
-        );
+        let delay = match (is_rollback, members.len()) {
+            (true, 1) => Duration::ZERO,
+            (true, _) => settings.delay.min(ROLLBACK_DELAY_MAX),
+            (false, _) => settings.delay,
+        };
+        let protocol = Protocol::new(status, delay, prepared);
         Parent::new(
             Setup { config, security, layout, target, members, record, restore_tool },
             protocol,

@@ -61,8 +61,11 @@ pub(super) async fn examine(
     };
     let get = async |path| http::get(&url, path, &client).await.unwrap_or_default();
     let (health, scrape) = (get("/health").await, Scrape::parse(&get("/metrics").await));
-    report.is_healthy = serde_json::from_str::<Value>(&health).is_ok_and(|json| json["health"] == "true");
-    if !report.is_healthy {
+    let says_true =
+        |page: &str| serde_json::from_str::<Value>(page).is_ok_and(|json| json["health"] == "true");
+    report.is_full = health.contains("NOSPACE") && says_true(&get("/health?exclude=NOSPACE").await);
+    report.is_healthy = says_true(&health) || report.is_full;
+    if !says_true(&health) {
         report.add(
             Problem,
             "health",

@@ -21,7 +21,16 @@ pub(super) fn examine(process: &MemberProcess, report: &mut Report) -> Option<Un
     if let Err(obstacle) = unit.selecting(Store::EtcdRs) {
         report.add(Manual, "unit", obstacle, OTHER_WAYS);
     }
-    let changed = unit.command().changes(&process.args, &process.environment);
+    let command = unit.command();
+    if command.args != etcd.args {
+        let text =
+            format!("the command in {} has changed, but {} still overrides it", etcd.file, command.file);
+        report.add(Problem, "unit", text, "Run `switch-to-etcd` first, which removes that drop-in.");
+    }
+    if let Some(text) = unit.other_data_dir(process) {
+        report.add(Problem, "unit", text, "Correct the unit's settings.");
+    }
+    let changed = command.changes(&process.args, &process.environment);
     if unit.property("NeedDaemonReload") == "yes" || !changed.is_empty() {
         let what = if changed.is_empty() { format!("the unit {name}") } else { changed.join(", ") };
         let action = "Run `systemctl daemon-reload` and restart etcd, so that this check sees what the next start gets.";

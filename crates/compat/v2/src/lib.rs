@@ -23,6 +23,7 @@
 //! - the lease itself filled the store.
 
 mod accounts;
+mod appends;
 mod auth;
 mod error;
 mod expire;

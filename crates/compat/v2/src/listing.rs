@@ -3,6 +3,8 @@
 //! Each node is encoded when its page arrives, so a large directory does not occupy a thread for long. The
 //! nodes are nested without recursion, so any depth is listed.
 
+use std::cmp::Ordering;
+
 use bytes::Bytes;
 
 use crate::node::Node;
@@ -24,6 +26,8 @@ pub(crate) struct Listing {
     /// An upper bound for the size of the response.
     response_bytes: usize,
     path_bytes: usize,
+    /// A node grows here, so that its own memory is allocated once.
+    buffer: Vec<u8>,
 }
 
 #[derive(Debug)]
@@ -44,14 +48,20 @@ struct OpenDirectory {
 
 impl Listing {
     pub(crate) fn new(path: NodePath, directory: &Node) -> Self {
-        let mut listing =
-            Self { entries: Vec::new(), response_bytes: START.len() + END.len(), path_bytes: 0 };
+        let mut listing = Self {
+            entries: Vec::new(),
+            response_bytes: START.len() + END.len(),
+            path_bytes: 0,
+            buffer: Vec::new(),
+        };
         listing.push(path, directory);
         listing
     }
 
     pub(crate) fn push(&mut self, path: NodePath, node: &Node) {
-        let json: Box<[u8]> = serde_json::to_vec(node).expect("texts and numbers can be written").into();
+        self.buffer.clear();
+        serde_json::to_writer(&mut self.buffer, node).expect("texts and numbers can be written");
+        let json: Box<[u8]> = self.buffer[..].into();
         self.response_bytes += json.len() + 1 + if node.dir { CHILDREN.len() } else { 0 };
         self.path_bytes += path.as_str().len();
         self.entries.push(ListedNode { path, dir: node.dir, json });
@@ -59,12 +69,13 @@ impl Listing {
 
     /// The memory for the entries and the response together.
     pub(crate) fn memory(&self) -> usize {
-        2 * self.response_bytes + self.path_bytes + ENTRY_BYTES * self.entries.len()
+        2 * self.response_bytes + self.path_bytes + self.buffer.capacity() + ENTRY_BYTES * self.entries.len()
     }
 
     /// The response as a line of JSON. The children of each directory are sorted by name.
     pub(crate) fn line(mut self) -> Bytes {
-        self.entries.sort_by(|one, other| one.path.as_str().split('/').cmp(other.path.as_str().split('/')));
+        self.entries
+            .sort_by(|one, other| by_levels(one.path.as_str().as_bytes(), other.path.as_str().as_bytes()));
         let (mut line, mut open) = (Vec::with_capacity(self.response_bytes), Vec::<OpenDirectory>::new());
         line.extend_from_slice(START);
         for ListedNode { path, dir, json } in self.entries {
@@ -95,6 +106,13 @@ impl Listing {
         line.extend_from_slice(END);
         line.into()
     }
+}
+
+/// Compares paths name by name, so a slash comes before all other bytes.
+fn by_levels(one: &[u8], other: &[u8]) -> Ordering {
+    let common = one.iter().zip(other).take_while(|(one, other)| one == other).count();
+    let rank = |path: &[u8]| path.get(common).map(|byte| (*byte != b'/', *byte));
+    rank(one).cmp(&rank(other))
 }
 
 impl OpenDirectory {

@@ -111,6 +111,8 @@ async fn answer<M: Member>(
             (index, json(StatusCode::OK, line))
         }
         _ => {
+            let is_append = request.operation == Operation::CreateInOrder;
+            let _turn = if is_append { service.appends.turn(&request.path).await } else { None };
             let written = write(member, &request).await;
             counters.count(&request.operation, written.is_ok());
             let (index, event) = written?;

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use futures_util::stream::BoxStream;
 use http::{HeaderValue, Method, Request, Response, StatusCode, header};
 
+use crate::appends::Appends;
 use crate::error::{Error, Number, Refusal};
 use crate::follow::follow_changes;
 use crate::member::Member;
@@ -17,6 +18,7 @@ use crate::{auth, members, routes};
 /// The v2 API of a member. All its requests must be made through the same service, which counts them.
 #[derive(Debug, Default)]
 pub struct Service {
+    pub(crate) appends: Appends,
     pub(crate) counters: Arc<Counters>,
     pub(crate) recent_changes: Arc<RecentChanges>,
 }

@@ -39,9 +39,12 @@ use generation::{Generation, Step};
 pub use options::{Options, open_files_max, size_thread_pools};
 use tombstones::Tombstones;
 
-/// A read of this many keys or more is treated as a list: its blocks are not cached, because they would evict
-/// more useful ones.
+/// A read of this many keys or more is treated as a [list](DiskBackend::list), whose blocks would evict more useful ones.
 const LISTED_KEYS: usize = 64;
+/// A list looks at the free room of the cache after this many keys.
+const CACHED_KEYS: usize = 256;
+/// A block has at least two records of this size.
+const SMALL_BYTES: usize = 2 << 10;
 /// A smaller part of a table is not worth a thread.
 const PART_BYTES_MIN: usize = 256 << 10;
 /// The overhead of a change in RocksDB's batch, in addition to key and value.
@@ -263,6 +266,22 @@ impl DiskBackend {
         values.into_iter().map(|value| owned(value).map_err(|error| self.reading(error))).collect()
     }
 
+    /// Small records share their blocks, and each of them would unpack its block again. So a list caches those blocks while
+    /// the cache is half empty. It evicts nothing.
+    fn list(&self, table: Table, keys: &[&[u8]], mut options: ReadOptions) -> Result<Vec<Option<Bytes>>> {
+        let (first, rest) = keys.split_at(keys.len().min(LISTED_KEYS));
+        options.fill_cache(false);
+        let mut values = self.values(table, first, &options)?;
+        let are_small =
+            values.iter().flatten().filter(|value| value.len() < SMALL_BYTES).count() > first.len() / 2;
+        for keys in rest.chunks(CACHED_KEYS) {
+            let used = || self.property(table, properties::BLOCK_CACHE_USAGE.as_c_str());
+            options.fill_cache(are_small && used()? < self.options.cache_bytes as u64 / 2);
+            values.extend(self.values(table, keys, &options)?);
+        }
+        Ok(values)
+    }
+
     fn compact_between(&self, table: Table, from: &[u8], to: &[u8]) -> Result<()> {
         let mut options = CompactOptions::default();
         options.set_exclusive_manual_compaction(false);
@@ -281,9 +300,10 @@ impl Backend for DiskBackend {
         if let [key] = keys {
             return Ok(vec![self.get(table, key)?]);
         }
-        let mut options = ReadOptions::default();
-        options.fill_cache(keys.len() < LISTED_KEYS);
-        self.values(table, keys, &options)
+        match keys.len() < LISTED_KEYS {
+            true => self.values(table, keys, &ReadOptions::default()),
+            false => self.list(table, keys, ReadOptions::default()),
+        }
     }
 
     fn get_in_memory(&self, table: Table, key: &[u8]) -> Option<Bytes> {
@@ -510,8 +530,7 @@ impl ReadTx for DiskReadTx<'_> {
     fn multi_get(&self, table: Table, keys: &[&[u8]]) -> Result<Vec<Option<Bytes>>> {
         let mut options = ReadOptions::default();
         options.set_snapshot(&self.snapshot);
-        options.fill_cache(false);
-        self.backend.values(table, keys, &options)
+        self.backend.list(table, keys, options)
     }
 
     fn scan<'a>(&'a self, table: Table, from: &[u8], to: Option<&[u8]>) -> Result<Box<dyn Cursor + 'a>> {

@@ -465,3 +465,21 @@ fn a_checkpoint_fills_an_empty_directory_and_its_installation_keeps_foreign_file
     drop((backend.install(copy.path()).unwrap(), backend));
     assert!(dir.path().join("notes.log").exists() && !dir.path().join("CURRENT").exists());
 }
+
+#[test]
+fn a_list_caches_only_the_blocks_of_small_records_and_only_in_free_room() {
+    let cached = |value_bytes: usize, cache_bytes: usize| {
+        let dir = tempfile::tempdir().unwrap();
+        let backend = DiskBackend::open(dir.path(), Options { cache_bytes, ..Options::default() }).unwrap();
+        let (bytes, mut tx) = (Vec::from_iter((0..2000_u16).flat_map(u16::to_be_bytes)), backend.begin());
+        let keys = Vec::from_iter(bytes.chunks(2));
+        for key in &keys {
+            tx.put(Table::Rev, key, &vec![0; value_bytes]);
+        }
+        backend.commit(tx).and_then(|()| backend.flush()).unwrap();
+        assert_eq!(backend.multi_get(Table::Rev, &keys).unwrap().iter().flatten().count(), keys.len());
+        keys.iter().filter(|key| backend.get_in_memory(Table::Rev, key).is_some()).count()
+    };
+    assert_eq!([1000, 8000].map(|bytes| cached(bytes, 64 << 20) / 100), [19, 0]);
+    assert!((500..1500).contains(&cached(1000, 2 << 20)));
+}

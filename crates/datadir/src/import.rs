@@ -21,9 +21,6 @@ use crate::selection::Selection;
 /// The size at which a batch is committed.
 const BATCH_BYTES: usize = 4 << 20;
 
-/// The size of the records that [`check`] keeps in memory.
-const CHECKED_BYTES: usize = 1 << 20;
-
 /// Creates the state of a member at `path` from a database, and checks that a member can open it. It is not
 /// flushed yet. With `prefixes`, it has only their keys and leases.
 pub(crate) fn create(
@@ -82,21 +79,12 @@ pub fn import_snapshot(path: &Path, reader: &Reader<File>) -> Result<Arc<DiskBac
 pub(crate) fn check(reader: &Reader<File>) -> Result<()> {
     let (scheduled, finished) = compactions(reader)?;
     let mut records = reader.bucket(KEY)?.ok_or(boltdb::Error::Invalid)?.cursor();
-    let mut is_complete = false;
-    while !is_complete {
-        let backend = MemBackend::new();
-        let (mut import, mut bytes) = (Import::new(&backend, scheduled, finished), 0);
-        while bytes < CHECKED_BYTES && !is_complete {
-            match records.next_record()? {
-                Some(record) => {
-                    import.add(record.key, record.value)?;
-                    bytes += record.key.len() + record.value.len();
-                }
-                None => is_complete = true,
-            }
-        }
-        import.finish(None)?;
+    let backend = MemBackend::new();
+    let mut import = Import::new(&backend, scheduled, finished);
+    while let Some(record) = records.next_record()? {
+        import.check(record.key, record.value)?;
     }
+    import.finish(None)?;
     small_tables(reader, &MemBackend::new(), &Selection::new(&[]))
 }
 

@@ -79,6 +79,9 @@ impl<'a> Export<'a> {
     }
 }
 
+/// A record's revision, whether it is a tombstone, its message, and its entry in the index.
+type Decoded<'a> = (Revision, bool, KeyValue<'a>, Vec<u8>);
+
 /// Fills an empty keyspace with etcd's records, using bounded memory.
 #[derive(Debug)]
 pub struct Import<'a> {
@@ -141,6 +144,40 @@ impl<'a> Import<'a> {
         value: &[u8],
         keeps: impl FnOnce(&[u8], LeaseId) -> bool,
     ) -> Result<()> {
+        let Some((revision, tombstone, kv, entry)) = self.decode(key, value, keeps)? else { return Ok(()) };
+        let mut place = Vec::new();
+        index_entry::encode_entry(kv.key, revision, &mut place);
+        // The first put of a key supersedes nothing, and a compaction keeps only one record of a key.
+        let may_supersede = revision.main() > self.finished && (tombstone || kv.version > 1);
+        let put = (!tombstone).then(|| Predecessor { revision, len: kv.encoded_len() as u64 });
+        let predecessor = self.live.replace(self.backend, kv.key, put, may_supersede)?;
+        let (record, kv_at) = record::encode(&kv, tombstone, predecessor);
+        self.keys += usize::from(!tombstone);
+        self.keys = self.keys.saturating_sub(usize::from(predecessor.is_some()));
+        self.written = self.written.saturating_add(record::accounted(record.len() - kv_at));
+        self.tx.put_shared(Table::Rev, &revision.to_bytes(), record);
+        self.tx.put(Table::Index, &place, &entry);
+        if self.tx.len_bytes() >= self.batch_bytes {
+            self.commit()?;
+        }
+        Ok(())
+    }
+
+    /// Fails for the records that [`add`](Self::add) rejects, but stores nothing.
+    ///
+    /// # Errors
+    /// As [`add`](Self::add).
+    pub fn check(&mut self, key: &[u8], value: &[u8]) -> Result<()> {
+        self.decode(key, value, |_, _| true).map(drop)
+    }
+
+    /// `None` for a record that changes no key, or that `keeps` rejects.
+    fn decode<'v>(
+        &mut self,
+        key: &[u8],
+        value: &'v [u8],
+        keeps: impl FnOnce(&[u8], LeaseId) -> bool,
+    ) -> Result<Option<Decoded<'v>>> {
         let (revision, tombstone) =
             parse_key(key).ok_or_else(|| corrupt(key, "the key is not a revision"))?;
         if revision <= self.last {
@@ -149,15 +186,14 @@ impl<'a> Import<'a> {
         self.last = revision;
         if value.is_empty() && !tombstone {
             // etcd's `--bump-revision` writes such records to raise the revision; they change no key.
-            return Ok(());
+            return Ok(None);
         }
         let kv = KeyValue::decode(value).filter(|kv| kv.encoded_len() == value.len());
         let kv = kv.ok_or_else(|| corrupt(key, "the value is not a KeyValue message"))?;
         if !keeps(kv.key, LeaseId::new(kv.lease)) {
-            return Ok(());
+            return Ok(None);
         }
-        let (mut entry, mut place) = (Vec::new(), Vec::new());
-        index_entry::encode_entry(kv.key, revision, &mut place);
+        let mut entry = Vec::new();
         if tombstone {
             index_entry::encode_tombstone(&mut entry);
         } else {
@@ -173,20 +209,7 @@ impl<'a> Import<'a> {
                 return Err(corrupt(key, "the KeyValue message has impossible revisions or versions"));
             }
         }
-        // The first put of a key supersedes nothing, and a compaction keeps only one record of a key.
-        let may_supersede = revision.main() > self.finished && (tombstone || kv.version > 1);
-        let put = (!tombstone).then(|| Predecessor { revision, len: kv.encoded_len() as u64 });
-        let predecessor = self.live.replace(self.backend, kv.key, put, may_supersede)?;
-        let (record, kv_at) = record::encode(&kv, tombstone, predecessor);
-        self.keys += usize::from(!tombstone);
-        self.keys = self.keys.saturating_sub(usize::from(predecessor.is_some()));
-        self.written = self.written.saturating_add(record::accounted(record.len() - kv_at));
-        self.tx.put_shared(Table::Rev, &revision.to_bytes(), record);
-        self.tx.put(Table::Index, &place, &entry);
-        if self.tx.len_bytes() >= self.batch_bytes {
-            self.commit()?;
-        }
-        Ok(())
+        Ok(Some((revision, tombstone, kv, entry)))
     }
 
     fn commit(&mut self) -> Result<()> {

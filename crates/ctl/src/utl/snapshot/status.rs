@@ -3,7 +3,6 @@
 use std::collections::HashSet;
 use std::fs::File;
 
-use api::mvccpb::KeyValue;
 use boltdb::{Reader, Result};
 use prost::Message as _;
 use xxhash_rust::xxh3::xxh3_128;
@@ -93,11 +92,18 @@ fn read(reader: &Reader<File>) -> Result<SnapshotStatus> {
     Ok(status)
 }
 
+/// A `KeyValue` whose value is not copied.
+#[derive(prost::Message)]
+struct KeyOnly {
+    #[prost(bytes = "vec", tag = "1")]
+    key: Vec<u8>,
+}
+
 /// Updates the set of live keys: a put adds a key and a delete, marked by a suffix of its revision, removes
 /// it. Keys are stored as 128-bit hashes; a collision is less likely than a disk error.
 fn count(live: &mut HashSet<u128>, revision: &[u8], value: &[u8]) {
     // An empty record only raises the revision.
-    let Some(kv) = KeyValue::decode(value).ok().filter(|_| !value.is_empty()) else { return };
+    let Some(kv) = KeyOnly::decode(value).ok().filter(|_| !value.is_empty()) else { return };
     if revision.len() == 18 {
         live.remove(&xxh3_128(&kv.key));
     } else {

@@ -161,9 +161,10 @@ async fn route<B>(server: &Arc<GrpcServer>, request: Request<B>) -> Response<Bod
         return only_get();
     }
     let query = request.uri().query().unwrap_or_default();
+    let accepts_gzip = metrics::accepts_gzip(request.headers());
     match path {
         "/health" => health::serve(server, query).await,
-        "/metrics" => metrics::serve(server).await,
+        "/metrics" => metrics::serve(server, accepts_gzip).await,
         "/version" => respond(StatusCode::OK, "application/json", versions::json(&server.member)),
         "/debug/vars" => respond(StatusCode::OK, "application/json; charset=utf-8", variables(server)),
         _ => checks::serve(server, path, query).await,

@@ -11,9 +11,12 @@ mod process;
 mod quotas;
 mod standby;
 
+use std::io::Write as _;
 use std::sync::atomic::Ordering;
 
-use http::{Response, StatusCode};
+use flate2::Compression;
+use flate2::write::GzEncoder;
+use http::{HeaderMap, HeaderValue, Response, StatusCode, header};
 use mvcc::RangeOptions;
 use raftlog::{PeerMetrics, SnapshotMetrics};
 
@@ -24,7 +27,18 @@ use crate::grpc::Body;
 use crate::member::counters::Promotions;
 use crate::services::GrpcServer;
 
-pub(super) async fn serve(server: &GrpcServer) -> Response<Body> {
+const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
+
+/// Whether `Accept-Encoding` lists gzip, with a weight above 0.
+pub(super) fn accepts_gzip(headers: &HeaderMap) -> bool {
+    let lists = headers.get_all(header::ACCEPT_ENCODING).into_iter().filter_map(|list| list.to_str().ok());
+    lists.flat_map(|list| list.split(',')).any(|coding| {
+        let (name, weight) = coding.split_once(';').unwrap_or((coding, "1"));
+        name.trim().eq_ignore_ascii_case("gzip") && weight.contains(|digit| matches!(digit, '1'..='9'))
+    })
+}
+
+pub(super) async fn serve(server: &GrpcServer, with_gzip: bool) -> Response<Body> {
     let watches = server.member.watches.stats().await.unwrap_or_default();
     let mut page = Page::default();
     let log = server.node.metrics();
@@ -47,7 +61,14 @@ pub(super) async fn serve(server: &GrpcServer) -> Response<Body> {
     if !server.member.host.is_simulated() {
         process::write(&mut page);
     }
-    respond(StatusCode::OK, "text/plain; version=0.0.4; charset=utf-8", page.text)
+    if !with_gzip {
+        return respond(StatusCode::OK, CONTENT_TYPE, page.text);
+    }
+    let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
+    let packed = encoder.write_all(page.text.as_bytes()).and_then(|()| encoder.finish());
+    let mut response = respond(StatusCode::OK, CONTENT_TYPE, packed.expect("a vector takes all bytes"));
+    response.headers_mut().insert(header::CONTENT_ENCODING, HeaderValue::from_static("gzip"));
+    response
 }
 
 fn server_state(page: &mut Page, server: &GrpcServer, log: &raftlog::Metrics) {

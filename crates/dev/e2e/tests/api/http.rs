@@ -134,6 +134,20 @@ each_target! {
         }
     }
 
+    /// Prometheus asks for gzip.
+    async fn metrics_are_compressed_only_on_request(member) {
+        for (accepted, is_packed) in [("br, gzip;q=0.5", true), ("gzip;q=0", false), ("identity", false)] {
+            let answer = Http::send(&member, "GET", "/metrics", &[&format!("Accept-Encoding: {accepted}")], "").await;
+            assert_eq!(answer.headers.contains("content-encoding: gzip"), is_packed, "{accepted}");
+            let bytes = answer.bytes().await;
+            let page = match is_packed {
+                true => std::io::read_to_string(flate2::read::GzDecoder::new(&bytes[..])).unwrap(),
+                false => String::from_utf8(bytes).unwrap(),
+            };
+            assert!(page.contains("\netcd_server_has_leader 1\n"), "{accepted}");
+        }
+    }
+
     /// Unknown paths return 404, and read-only ones reject other methods.
     async fn other_paths_and_methods_are_rejected(member) {
         let answer = ask(&member, "GET", "/nothing").await;

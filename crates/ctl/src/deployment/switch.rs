@@ -151,12 +151,13 @@ impl Switch<'_> {
             self.members.iter().zip(&states).filter(|(_, state)| is_chosen(state)).collect()
         };
         let is_converted = states.iter().any(|state| !state.has_etcd_data);
+        let is_on_etcd = states.iter().any(|state| state.has_etcd_data);
         let converting = chosen(&|state| !self.is_done(state) && (target == Store::EtcdRs || is_converted));
         let releasing =
             chosen(&|state| target == Store::Etcd && (state.has_our_binary || !self.is_done(state)));
         if converting.is_empty() && releasing.is_empty() {
             report(format!("These hosts already run {target}, so nothing was changed."));
-            return self.expect_service(&states);
+            return self.expect_writes(&states);
         }
         let consequence = match (target, converting.is_empty()) {
             (Store::EtcdRs, _) => {
@@ -196,20 +197,20 @@ impl Switch<'_> {
             self.wait_for_target()
         };
         let states = change().map_err(|failure| {
-            with_advice(
-                failure,
-                &format!("Repeat the command to go on. To bring {old} back, run:\n  {reversal}"),
-            )
+            with_advice(failure, &format!("Repeat the command, or bring {old} back with:\n  {reversal}"))
         })?;
-        self.expect_service(&states)?;
+        self.expect_writes(&states)?;
         let units = BTreeSet::from_iter(self.members.iter().map(|member| member.unit.as_str()));
         report(format!("The cluster runs {target}, in {}.", Vec::from_iter(units).join(", ")));
+        if !converting.is_empty() && (target == Store::Etcd || is_on_etcd) {
+            report(format!(
+                "On each host, member/previous in the data directory has the data of {old}, with all secrets."
+            ));
+        }
         Ok(())
     }
 
-    /// A member that was stopped has only now told who it is.
-    fn expect_service(&self, states: &[UnitState]) -> Outcome {
-        membership::expect_one_cluster(&self.members, states, self.target)?;
+    fn expect_writes(&self, states: &[UnitState]) -> Outcome {
         if states.iter().any(|state| state.report.is_full) {
             return Err(Failure::error(format!(
                 "the members run {}, but the alarm NOSPACE rejects writes",
@@ -232,8 +233,11 @@ impl Switch<'_> {
         let states = on_each(&self.members, |member| member.ask(Step::Examine))?;
         for (member, state) in self.members.iter().zip(&states) {
             let name = &state.report.member.own.name;
-            let content = if name.is_empty() { "no member".to_owned() } else { format!("the member {name}") };
-            report(format!("{} runs {content} in {}", member.host.name(), member.unit));
+            let (host, unit) = (member.host.name(), &member.unit);
+            report(match name.is_empty() {
+                true => format!("{host}: the member in {unit} is stopped, or does not respond yet"),
+                false => format!("{host} runs the member {name} in {unit}"),
+            });
             state.report.findings.iter().for_each(|finding| report(finding.lines()));
         }
         if states.iter().flat_map(|it| &it.report.findings).any(|it| it.severity <= Severity::Manual) {
@@ -291,6 +295,8 @@ impl Switch<'_> {
         let (mut states, mut held_since) = (Vec::new(), None);
         let waited = self.waits.poll(&self.target.to_string(), || {
             states = on_each(&self.members, MemberHost::running_state)?;
+            // A member that was stopped has only now told who it is.
+            membership::expect_one_cluster(&self.members, &states, self.target)?;
             if states.iter().all(|state| self.is_done(state)) {
                 return Ok(Ok(true));
             }

@@ -11,7 +11,8 @@ use crate::failure::{Failure, Outcome};
 /// A stopped member does not tell who it is, so it passes for any missing one.
 pub(super) fn expect_one_cluster(hosts: &[MemberHost<'_>], states: &[UnitState], target: Store) -> Outcome {
     // Only a member with a quorum is sure to know all members.
-    let running = || hosts.iter().zip(states).filter(|(_, state)| !state.report.member.members.is_empty());
+    let running =
+        || hosts.iter().zip(states).filter(|(_, state)| !state.report.member.own.peer_urls.is_empty());
     let Some((first, state)) = running().min_by_key(|(_, state)| state.serving().is_none()) else {
         return Ok(());
     };

@@ -71,7 +71,10 @@ pub(super) fn examine(unit: &Unit, process: Option<&MemberProcess>, data_dir: &P
         Some((etcd.check_flags(&command.args, values).err()?, command))
     });
     if let Some((flag, command)) = rejected {
-        let action = format!("Change or remove it in {}, or in the files that it uses.", command.file);
+        let action = format!(
+            "Change or remove it in {}, or in its variables or configuration file. etcd takes sizes in bytes.",
+            command.file
+        );
         // A wrapper may pass other flags. The member checks those at its start.
         report.add(
             if command.is_exact { Problem } else { Advice },

@@ -280,6 +280,7 @@ mod tests {
             "/etc/default/etcd" => {
                 Some("ETCD_DATA_DIR=/file\nARGS=\"--a --data-dir /args\"\nB='b c'".to_owned())
             }
+            "/etc/machine-id" => Some("abc\n".to_owned()),
             "/etc/etcd.yml" => Some("{\"name\": yaml, data-dir: '/yaml/'}".to_owned()),
             _ => None,
         };

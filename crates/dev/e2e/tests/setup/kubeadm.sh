@@ -52,7 +52,7 @@ kubectl() {
     esac
 }
 is_saved() {
-    etcd-rs-ctl backup list backups | grep " to $(etcd-rs-ctl get a -w fields | awk '/"Revision"/ { print $3 }')  "
+    etcd-rs-ctl backup list backups | grep " to $(etcd-rs-ctl get a -w fields | sed -n 's/^"Revision" : //p')  "
 }
 
 # Adds a voter, and stops it.

@@ -23,7 +23,7 @@ pub(super) fn at_start(
 ) -> Result<PathBuf, String> {
     if layout.clear_work() {
         return Err(
-            "the last attempt was interrupted, perhaps for lack of memory. Restart this member to try again"
+            "the last attempt was interrupted by a stop, a crash or a lack of memory. Restart this member to try again"
                 .to_owned(),
         );
     }

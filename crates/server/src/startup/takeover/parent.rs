@@ -32,6 +32,8 @@ const HAS_FAILED: &str = "an attempt has failed";
 /// After a log line with one of these texts, a member does not go on by itself.
 pub const NEEDS_OPERATOR: [&str; 2] = [HELD_BACK, HAS_FAILED];
 pub(super) const BY_HAND: &str = "follow \"Roll back to etcd\" in migration.md";
+/// A child lists the members within this time, so shorter changes are not logged.
+const SETTLING: Duration = Duration::from_secs(3);
 const TICK: Duration = Duration::from_millis(100);
 const OBSTACLE_CHECK: Duration = Duration::from_secs(15);
 /// etcd hands over its leadership only after it has waited 7 s for open watches.
@@ -82,6 +84,7 @@ pub(super) struct Parent {
     old_data: Option<OldData>,
     lock: Option<Lock>,
     began: Instant,
+    child_started: Instant,
     obstacle: Option<String>,
     next_check: Instant,
     /// A member that serves as the target while this one does not.
@@ -112,6 +115,7 @@ impl Parent {
             old_data: None,
             lock: None,
             began: Instant::now(),
+            child_started: Instant::now(),
             obstacle: None,
             next_check: Instant::now(),
             ahead: None,
@@ -129,6 +133,11 @@ impl Parent {
         if self.stage() == Stage::Serving {
             action = Some(Action::Serve(None));
         } else {
+            if self.stage() == Stage::Greeting && self.setup.members.len() > 1 {
+                tracing::info!(
+                    "waiting up to 30 s for a call of another member, so that it learns of this one"
+                );
+            }
             self.listen();
         }
         loop {
@@ -328,6 +337,7 @@ impl Parent {
         self.child.start().map_err(Error::io("start the child"))?;
         // The delay begins when the child lists the members.
         self.protocol.set_members(None);
+        self.child_started = Instant::now();
         if self.work.is_empty() {
             self.setup.layout.clear_work();
         }
@@ -436,7 +446,14 @@ impl Parent {
             (Stage::Serving, None) => (None, self.protocol.wait(now)),
             _ => return,
         };
-        if self.logged.as_ref().is_some_and(|(logged, at)| *logged == reason && at.elapsed() < REMINDER) {
+        let is_same = |logged: &Reason| match (&logged.1, &reason.1) {
+            (Some(Wait::Delay(one)), Some(Wait::Delay(other))) => one.abs_diff(*other) < SETTLING,
+            _ => *logged == reason,
+        };
+        let is_starting = reason.1 == Some(Wait::Members) && self.child_started.elapsed() < SETTLING;
+        if is_starting
+            || self.logged.as_ref().is_some_and(|(logged, at)| is_same(logged) && at.elapsed() < REMINDER)
+        {
             return;
         }
         let to = target.to_string();
@@ -459,9 +476,9 @@ impl Parent {
 
 fn describe(wait: &Wait, target: Store) -> String {
     let text = match wait {
-        Wait::Members => "all members must be voters that have started".to_owned(),
+        Wait::Members => "all members must be voters that have started, and one must list them".to_owned(),
         Wait::Ready(ids) => format!(
-            "these members are not known to be ready: {}. Replace them; if they are replaced, read their logs and restart them",
+            "these members are not known to be ready: {}. Start them with the same binary and variables. If they have those, read their logs and restart them",
             list(ids.iter().copied())
         ),
         Wait::Answers(ids) => {

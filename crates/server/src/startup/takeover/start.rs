@@ -230,6 +230,9 @@ impl Start {
         let (Self { settings, config, layout }, Known { id, cluster_id, members, stage }) = (self, known);
         let restore_tool = match settings.target {
             Ok(wanted) if wanted == target => obstacles::at_start(&config, &layout, etcd, target),
+            Ok(Store::Etcd) if layout.finished().is_some() => {
+                Err("the rollback is complete. Put the old image back; without ETCD_TAKEOVER_TO, etcd-rs takes over again".to_owned())
+            }
             Ok(wanted) => {
                 Err(format!("ETCD_TAKEOVER_TO is {wanted}. Without the variable, {target} takes over"))
             }

@@ -65,6 +65,6 @@ lose_quorum() {
         --peer-cert-file=$pki/peer.crt --peer-key-file=$pki/peer.key --peer-trusted-ca-file=$pki/ca.crt
     all_ready
     halt cp2
-    ! etcd-rs-ctl put a b --command-timeout=1s
+    if ETCDCTL_COMMAND_TIMEOUT=1s command etcd-rs-ctl put a b; then return 1; fi
 }
 kubelet

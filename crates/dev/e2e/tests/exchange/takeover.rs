@@ -188,7 +188,7 @@ async fn sole_member_there_and_back() {
             assert!(member.data_dir().join("member/previous/snap/db").exists());
             let mut check = Command::new(&programs().ctl);
             let checked =
-                check.args(["check", "cluster", "--user=root:root", "--endpoints", &member.client_url()]);
+                check.args(["check", "cluster", "--user=root:root", "--endpoints", member.client_url()]);
             assert!(
                 String::from_utf8_lossy(&checked.output().unwrap().stdout)
                     .contains("member/previous has etcd's")

@@ -237,8 +237,8 @@ impl Keyspace for V2Client {
         // The box keeps the futures of the layer small.
         let call = Box::pin(self.server.call(method, prepaid.as_deref().unwrap_or(&self.head), &mut request));
         match call.await.map_err(refusal)? {
-            // Decoding from a slice copies the fields, so they do not keep the frame and its share.
-            GrpcResponse::One(frame) => R::decode(&frame[PREFIX_BYTES..])
+            // The fields share one copy, so they do not keep the frame and its share.
+            GrpcResponse::One(frame) => R::decode(Bytes::copy_from_slice(&frame[PREFIX_BYTES..]))
                 .map_err(|error| refusal(Failure::internal(error.to_string()))),
             GrpcResponse::Many(_) => Err(refusal(Failure::internal("the method is not unary"))),
         }

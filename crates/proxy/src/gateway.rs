@@ -82,16 +82,20 @@ async fn forward(mut client: TcpStream, members: Arc<Endpoints>) {
     }
 }
 
-/// Copies one direction until it ends. Unlike tokio's `copy`, it has its large buffer only while data flows.
+/// Copies one direction until it ends. Unlike tokio's `copy`, it has a buffer only while data flows, which grows with
+/// the flow.
 async fn copy(mut from: ReadHalf<'_>, mut to: WriteHalf<'_>) -> io::Result<()> {
-    const BUFFER_BYTES: usize = 64 * 1024;
+    const BUFFER_BYTES_MIN: usize = 64 * 1024;
+    const BUFFER_BYTES_MAX: usize = 1024 * 1024;
+    let mut capacity = BUFFER_BYTES_MIN;
     loop {
         from.readable().await?;
-        let mut buffer = Vec::with_capacity(BUFFER_BYTES);
+        let mut buffer = Vec::with_capacity(capacity);
         if from.read_buf(&mut buffer).await? == 0 {
             return to.shutdown().await;
         }
         to.write_all(&buffer).await?;
+        capacity = (2 * buffer.len()).next_power_of_two().clamp(BUFFER_BYTES_MIN, BUFFER_BYTES_MAX);
     }
 }
 

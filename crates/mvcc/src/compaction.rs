@@ -195,15 +195,15 @@ impl Progress {
             shared.backend.begin_deletes()?;
         }
         let mut tx = shared.backend.begin();
-        let (mut deleted, mut bytes) = (0, 0);
+        let (mut deleted, mut bytes) = (Vec::new(), 0);
         let Saved { finished, target, position, .. } = self.saved;
         let mut entry = Vec::new();
         let next = scan(shared, position, target, scanned, |revision, record, place| {
             let key = KeyValue::decode(record.kv).ok_or_else(|| corrupt_record(place))?.key;
             let mut remove = |revision: Revision, len: u64| {
-                remove(&mut tx, key, revision, &mut entry);
+                remove_entry(&mut tx, key, revision, &mut entry);
                 shared.values.remove(revision);
-                deleted += 1;
+                deleted.push(revision);
                 bytes += len;
             };
             // The previous compaction has already scanned this request; only its tombstones remain to be
@@ -214,8 +214,13 @@ impl Progress {
             if record.tombstone && revision.main() < target {
                 remove(revision, record::accounted(record.kv.len()));
             }
-            Ok(deleted < limit)
+            Ok(deleted.len() < limit)
         })?;
+        // The backend inserts sorted tombstones faster.
+        deleted.sort_unstable();
+        for revision in &deleted {
+            tx.delete(Table::Rev, &revision.to_bytes());
+        }
         let mut saved = Saved { deleted: self.saved.deleted.saturating_add(bytes), ..self.saved };
         match next {
             Some(next) => saved.position = next,
@@ -225,7 +230,7 @@ impl Progress {
         shared.backend.commit(tx).inspect_err(|_| shared.failed.store(true, Ordering::Release))?;
         shared.deleted.store(saved.deleted, Ordering::Release);
         self.saved = saved;
-        self.deleted += deleted as u64;
+        self.deleted += deleted.len() as u64;
         if next.is_none() {
             self.is_announced = false;
             shared.backend.end_deletes()?;
@@ -236,6 +241,10 @@ impl Progress {
 
 pub(crate) fn remove(tx: &mut WriteTx, key: &[u8], revision: Revision, entry: &mut Vec<u8>) {
     tx.delete(Table::Rev, &revision.to_bytes());
+    remove_entry(tx, key, revision, entry);
+}
+
+fn remove_entry(tx: &mut WriteTx, key: &[u8], revision: Revision, entry: &mut Vec<u8>) {
     entry.clear();
     index_entry::encode_entry(key, revision, entry);
     tx.delete(Table::Index, entry);

@@ -186,7 +186,10 @@ impl Options {
         blocks.set_bloom_filter(10.0, false);
         blocks.set_optimize_filters_for_memory(true);
         blocks.set_data_block_index_type(DataBlockIndexType::BinaryAndHash);
-        let mut options = self.common(&blocks);
+        // With a hint, an insert begins its search at the previous one. That helps the sorted deletes of a compaction. In the
+        // table of the index, it would slow down each put.
+        let mut options =
+            self.common(&blocks, "memtable_insert_with_hint_prefix_extractor=rocksdb.CappedPrefix.1");
         // The index names only records that exist, so the last level needs no filter.
         options.set_optimize_filters_for_hits(true);
         options.set_compression_type(DBCompressionType::Lz4);
@@ -196,7 +199,7 @@ impl Options {
     /// This table is read by seeks and scans, not by whole keys, so bloom filters would not help. Adjacent
     /// records are versions of one key and compress well, better still in larger blocks.
     fn index(&self, cache: &Cache) -> rocksdb::Options {
-        let mut options = self.common(&partitioned_blocks(cache, 8 * KIB));
+        let mut options = self.common(&partitioned_blocks(cache, 8 * KIB), "");
         // A flushed file has about a megabyte and spans the table, so each few of them rewrite the first level.
         options.set_max_bytes_for_level_base(FILE_BYTES / 4);
         options.set_target_file_size_base(FILE_BYTES / 8);
@@ -205,18 +208,19 @@ impl Options {
     }
 
     fn small(&self, cache: &Cache) -> rocksdb::Options {
-        let mut options = self.common(&blocks(cache, 4 * KIB));
+        let mut options = self.common(&blocks(cache, 4 * KIB), "");
         options.set_compression_type(DBCompressionType::None);
         options.set_arena_block_size(16 * KIB);
         options
     }
 
-    fn common(&self, blocks: &BlockBasedOptions) -> rocksdb::Options {
+    /// `more` has options that the bindings take only as text.
+    fn common(&self, blocks: &BlockBasedOptions, more: &str) -> rocksdb::Options {
         // After a start or a long read, RocksDB would rewrite each file that it has only moved, to clear its sequence
         // numbers. Most files are replaced before they are 30 days old.
-        let options =
-            rocksdb::Options::default().get_options_from_string("bottommost_file_compaction_delay=2592000");
-        let mut options = options.expect("RocksDB knows this option");
+        let options = rocksdb::Options::default()
+            .get_options_from_string(format!("bottommost_file_compaction_delay=2592000;{more}"));
+        let mut options = options.expect("RocksDB knows these options");
         options.set_block_based_table_factory(blocks);
         // The memory budget of all tables together triggers a flush, not the size of a single table.
         options.set_write_buffer_size(self.write_buffer_bytes);

@@ -81,9 +81,13 @@ pub trait Backend: fmt::Debug + Send + Sync + 'static {
         None
     }
 
-    /// Announces that these keys are read next, so that the engine can fetch them from the disk in parallel. It changes no
-    /// result. The default does nothing.
-    fn prefetch(&self, _table: Table, _keys: &[&[u8]]) {}
+    /// Like [`get`](Self::get) for each key. The engine may use several threads if it has to wait for the disk.
+    ///
+    /// # Errors
+    /// As [`get`](Self::get).
+    fn get_in_parallel(&self, table: Table, keys: &[&[u8]]) -> Result<Vec<Option<Bytes>>> {
+        keys.iter().map(|key| self.get(table, key)).collect()
+    }
 
     /// Iterates over the records in `from..to` in key order, as they are at the time of this call. Without
     /// `to` there is no upper bound.

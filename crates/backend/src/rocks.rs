@@ -9,7 +9,7 @@
 mod generation;
 mod load;
 mod options;
-mod prefetch;
+mod parallel_reads;
 mod small_files;
 mod small_steps;
 mod tombstones;
@@ -312,10 +312,8 @@ impl Backend for DiskBackend {
         owned(self.db.get_pinned_cf_opt(self.family(table), key, &options)).ok()?
     }
 
-    fn prefetch(&self, table: Table, keys: &[&[u8]]) {
-        // The read that follows reports an error.
-        let read = |key: &[u8]| drop(self.db.get_pinned_cf(self.family(table), key));
-        prefetch::prefetch(keys, read);
+    fn get_in_parallel(&self, table: Table, keys: &[&[u8]]) -> Result<Vec<Option<Bytes>>> {
+        parallel_reads::read_all(keys, |key| self.get(table, key)).into_iter().collect()
     }
 
     fn scan<'a>(&'a self, table: Table, from: &[u8], to: Option<&[u8]>) -> Result<Box<dyn Cursor + 'a>> {

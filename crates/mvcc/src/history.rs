@@ -62,12 +62,6 @@ impl Shared {
         self.values.find(revision).or_else(stored)
     }
 
-    pub(crate) fn prefetch(&self, revisions: impl Iterator<Item = Revision>) {
-        let missing = revisions.filter(|revision| !self.values.contains(*revision));
-        let keys: Vec<_> = missing.map(Revision::to_bytes).collect();
-        self.backend.prefetch(Table::Rev, &Vec::from_iter(keys.iter().map(<[u8; 16]>::as_slice)));
-    }
-
     fn load(&self, revisions: &[Revision]) -> Result<Vec<Option<Bytes>>> {
         if let [revision] = revisions {
             let key = revision.to_bytes();

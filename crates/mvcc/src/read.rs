@@ -234,10 +234,15 @@ impl Reader {
         self.current.load().message_in_memory(revision)
     }
 
-    /// Announces that the [records](Self::record) of these changes are read next. The backend may fetch them in parallel.
+    /// Like [`record`](Self::record) for each change. The backend may read them in parallel.
     #[doc(hidden)]
-    pub fn prefetch(&self, revisions: impl Iterator<Item = Revision>) {
-        self.current.load().prefetch(revisions);
+    pub fn records(&self, revisions: &[Revision]) -> Result<Vec<Option<Bytes>>> {
+        let shared = self.current.load_full();
+        shared.cached(revisions, None, |missing| {
+            crate::history::messages(missing, |keys| {
+                shared.backend.get_in_parallel(backend::Table::Rev, keys)
+            })
+        })
     }
 
     /// etcd's hash of the history up to a revision, 0 for the current one. Equal histories have equal hashes,

@@ -217,10 +217,6 @@ impl ValueCache {
         Some(found)
     }
 
-    pub(crate) fn contains(&self, revision: Revision) -> bool {
-        self.shard(revision).peek(revision).is_some()
-    }
-
     /// Adds the message of a committed put, which supersedes `previous`.
     pub(crate) fn put(&self, revision: Revision, message: &[u8], previous: Option<Revision>) {
         let (cold, hot) = self.shard_budgets();
@@ -508,7 +504,7 @@ mod tests {
         let mut store = with_hot_set("a");
         hits(&store, "aaa");
         put(&mut store, "a");
-        assert!(store.shared.values.contains(Revision::new(2, 0)));
+        assert!(store.shared.values.find(Revision::new(2, 0)).is_some());
     }
 
     #[test]

@@ -1,10 +1,10 @@
 //! The events of one revision, or of a chunk of history, each encoded once for all watchers.
 //!
 //! One buffer holds all events without previous values, so the events for a watcher of a whole prefix are a
-//! single slice of it. Events with previous values are encoded when a watcher first needs them, into a second
-//! buffer.
+//! single slice of it. Events with previous values are in a second buffer. Both are filled when a watcher first needs them.
 
 use std::borrow::Cow;
+use std::cell::OnceCell;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
@@ -25,7 +25,7 @@ pub(crate) type PreviousValues = BTreeMap<Revision, Option<Bytes>>;
 #[derive(Debug)]
 pub(crate) struct Batch<'a> {
     events: Vec<Event<'a>>,
-    plain: Vec<u8>,
+    plain: OnceCell<Vec<u8>>,
     with_prev: Vec<u8>,
 }
 
@@ -51,20 +51,33 @@ struct Place {
 impl<'a> Batch<'a> {
     pub(crate) fn new(history: &'a [Changes]) -> Self {
         let changes = || history.iter().flat_map(|r| r.changes.iter().map(|change| (r.main, change)));
-        let bytes = changes().map(|(_, change)| change.kv.len() + 16).sum();
         let mut batch = Self {
             events: Vec::with_capacity(history.iter().map(|r| r.changes.len()).sum()),
-            plain: Vec::with_capacity(bytes),
+            plain: OnceCell::new(),
             with_prev: Vec::new(),
         };
         for (revision, change) in changes() {
-            let start = batch.plain.len();
+            let start = batch.plain_len();
             let is_delete = change.kind == ChangeKind::Delete;
-            wire::event(&mut batch.plain, is_delete, &change.kv, None);
-            let plain = Place { second: false, start, end: batch.plain.len() };
+            let plain =
+                Place { second: false, start, end: start + wire::event_len(is_delete, &change.kv, None) };
             batch.events.push(Event { change, revision, is_delete, plain, with_prev: None });
         }
         batch
+    }
+
+    fn plain_len(&self) -> usize {
+        self.events.last().map_or(0, |event| event.plain.end)
+    }
+
+    fn plain(&self) -> &[u8] {
+        self.plain.get_or_init(|| {
+            let mut plain = Vec::with_capacity(self.plain_len());
+            for event in &self.events {
+                wire::event(&mut plain, event.is_delete, &event.change.kv, None);
+            }
+            plain
+        })
     }
 
     /// All events, sorted by key.
@@ -101,6 +114,11 @@ impl<'a> Batch<'a> {
         previous: (&Reader, &PreviousValues),
     ) -> Option<(i64, Need)> {
         let (mut bytes, mut start) = (0, 0);
+        if self.with_prev.capacity() == 0 && !previous.1.is_empty() {
+            // A buffer that doubles would copy each event once more.
+            let values = previous.1.values().flatten().map(|value| value.len() + 16);
+            self.with_prev.reserve(self.plain_len() + values.sum::<usize>());
+        }
         for (at, &event) in events.iter().enumerate() {
             let revision = self.revision(event);
             let is_new = revision != self.revision(events[start]);
@@ -179,20 +197,10 @@ impl<'a> Batch<'a> {
         reader: &Reader,
         is_wanted: impl Fn() -> bool,
     ) -> mvcc::Result<PreviousValues> {
-        let (mut values, mut cold) = (PreviousValues::new(), Vec::new());
-        for event in events {
-            let Some(previous) = self.previous(event, reader) else { continue };
-            match reader.record_in_memory(previous) {
-                Some(value) => drop(values.insert(previous, Some(value))),
-                None => cold.push(event),
-            }
-        }
-        for events in cold.chunks(PARALLEL_VALUES).take_while(|_| is_wanted()) {
-            let needed = || events.iter().filter_map(|event| self.previous(*event, reader));
-            reader.prefetch(needed());
-            for previous in needed() {
-                values.insert(previous, reader.record(previous)?);
-            }
+        let (mut values, events) = (PreviousValues::new(), Vec::from_iter(events));
+        for events in events.chunks(PARALLEL_VALUES).take_while(|_| is_wanted()) {
+            let needed = Vec::from_iter(events.iter().filter_map(|event| self.previous(*event, reader)));
+            values.extend(needed.iter().copied().zip(reader.records(&needed)?));
         }
         Ok(values)
     }
@@ -239,7 +247,7 @@ impl<'a> Batch<'a> {
     }
 
     fn slice(&self, place: Place) -> &[u8] {
-        let buffer = if place.second { &self.with_prev } else { &self.plain };
+        let buffer = if place.second { &self.with_prev } else { self.plain() };
         &buffer[place.start..place.end]
     }
 

@@ -113,11 +113,8 @@ pub(crate) fn control(out: &mut Vec<u8>, control: Control<'_>) {
 
 /// Appends field 11, an event, from an encoded key-value pair and optionally the encoded previous one.
 pub(crate) fn event(out: &mut Vec<u8>, is_delete: bool, kv: &[u8], prev_kv: Option<&[u8]>) {
-    let kv_len = 1 + varint_len(kv.len() as u64) + kv.len();
-    let prev_len = prev_kv.map_or(0, |prev| 1 + varint_len(prev.len() as u64) + prev.len());
-    let type_len = if is_delete { 2 } else { 0 };
-    let length = type_len + kv_len + prev_len;
-    out.reserve(1 + varint_len(length as u64) + length);
+    let length = fields_len(is_delete, kv, prev_kv);
+    out.reserve(field_len(length));
     out.push(11 << 3 | LENGTH);
     varint(out, length as u64);
     uint_field(out, 1, u64::from(is_delete));
@@ -125,6 +122,19 @@ pub(crate) fn event(out: &mut Vec<u8>, is_delete: bool, kv: &[u8], prev_kv: Opti
     if let Some(prev) = prev_kv {
         bytes_field(out, 3, prev);
     }
+}
+
+/// The number of bytes that [`event`] appends.
+pub(crate) fn event_len(is_delete: bool, kv: &[u8], prev_kv: Option<&[u8]>) -> usize {
+    field_len(fields_len(is_delete, kv, prev_kv))
+}
+
+fn fields_len(is_delete: bool, kv: &[u8], prev_kv: Option<&[u8]>) -> usize {
+    2 * usize::from(is_delete) + field_len(kv.len()) + prev_kv.map_or(0, |prev| field_len(prev.len()))
+}
+
+const fn field_len(length: usize) -> usize {
+    1 + varint_len(length as u64) + length
 }
 
 #[cfg(test)]

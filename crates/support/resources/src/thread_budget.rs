@@ -15,7 +15,7 @@ const BYTES_PER_CORE: usize = 64 << 20;
 /// A runtime worker, four readers, and half a thread each for passwords and RocksDB.
 const THREADS_PER_CORE: usize = 6;
 /// The threads outside the blocking pool whose number is fixed: 22 for the member's workers and RocksDB, and 8 each
-/// that prefetch records and read for watchers.
+/// that read for watchers.
 const FIXED_THREADS: usize = 38;
 /// The threads of the blocking pool that no range and no snapshot takes. They read the Raft log, among other work.
 const SPARE_THREADS: usize = 12;

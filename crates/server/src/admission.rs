@@ -277,13 +277,13 @@ mod tests {
     /// Regression: only the memory for responses limited the lists, so slow clients could block 96 threads.
     #[tokio::test(start_paused = true)]
     async fn slow_lists_leave_threads_for_other_work_and_are_cut_off_only_if_one_waits() {
-        let admission = Admission::new(Host::REAL, 1024 * MIB);
+        let admission = std::sync::Arc::new(Admission::new(Host::REAL, 1024 * MIB));
         let list = |number| admission.reserve_list(ConnectionId::new(number), MIB);
         let mut lists: Vec<_> = (1..200).map_while(|number| list(number).now_or_never()).collect();
         assert_eq!(lists.len(), ThreadBudget::of_process().lists);
         assert!(admission.reserve(OTHER, 20 * MIB).now_or_never().is_some());
 
-        let (mut pace, minute) = (ReadPace::new(&admission, ONE), std::time::Duration::from_secs(60));
+        let (mut pace, minute) = (ReadPace::new(admission.clone(), ONE), std::time::Duration::from_secs(60));
         tokio::time::sleep(minute).await;
         assert!(!pace.is_too_slow());
         let mut next = Box::pin(list(200));

@@ -7,6 +7,7 @@ pub(crate) mod frame;
 pub(crate) mod header;
 mod known_leader;
 pub(crate) mod metrics;
+pub(crate) mod pairs;
 pub(crate) mod pieces;
 pub(crate) mod status;
 

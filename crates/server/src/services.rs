@@ -17,7 +17,7 @@ mod check;
 mod clients;
 mod cluster;
 mod election;
-mod encode;
+pub(crate) mod encode;
 #[cfg(any(test, feature = "fuzzing"))]
 pub(crate) mod fuzzing;
 pub(crate) mod health;
@@ -262,11 +262,10 @@ impl GrpcServer {
                 }
                 response.map(GrpcResponse::One)
             }
-            Handler::Range => {
+            Handler::Pairs(handler) => {
                 let (request, in_parts) = (messages.only().await?, messages.is_grpc());
                 let operation = traced::operation(method.method, &request);
-                let read = |raw| kv::answer_range(self, &caller, raw, in_parts);
-                traced::within(operation, Box::pin(self.retry_on_stale_auth(&caller, request, read))).await
+                traced::within(operation, handler(self, &caller, request, in_parts)).await
             }
             Handler::Stream(handler) => {
                 let nothing = Bytes::new();

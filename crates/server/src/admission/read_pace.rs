@@ -4,6 +4,7 @@
 //! responses are aborted that are read with less than 1 MiB per second. That wait may have begun before the response
 //! did, so several slow clients in a row do not add up their times.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -23,8 +24,8 @@ const CUT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The progress of one response.
 #[derive(Debug)]
-pub(crate) struct ReadPace<'a> {
-    admission: &'a Admission,
+pub(crate) struct ReadPace {
+    admission: Arc<Admission>,
     connection: ConnectionId,
     /// When the client last read.
     read: Instant,
@@ -35,8 +36,8 @@ pub(crate) struct ReadPace<'a> {
     delaying_since: Option<Instant>,
 }
 
-impl<'a> ReadPace<'a> {
-    pub(crate) fn new(admission: &'a Admission, connection: ConnectionId) -> Self {
+impl ReadPace {
+    pub(crate) fn new(admission: Arc<Admission>, connection: ConnectionId) -> Self {
         let now = Instant::now();
         Self { admission, connection, read: now, due: now + PAUSE_MAX, delaying_since: None }
     }

@@ -34,12 +34,22 @@ impl Share {
         bytes <= self.bytes() || self.is_whole()
     }
 
-    /// Returns the same bytes, which now hold the share until the last of them is dropped. The surplus is
-    /// released at once. A small response holds nothing: it is sent whole, so its client is never cut off.
-    pub(crate) fn hold(mut self, frame: Bytes) -> Bytes {
-        let Some(permit) = self.0.as_mut().filter(|_| frame.len() >= SMALL_BYTES) else { return frame };
-        permit.shrink(frame.len());
-        Bytes::from_owner(HeldFrame { frame, _share: self })
+    /// Releases what a response of this size does not need. A small response holds nothing: it is sent whole, so its client
+    /// is never cut off.
+    pub(crate) fn shrink(self, bytes: usize) -> Self {
+        let mut permit = self.0.filter(|_| bytes >= SMALL_BYTES);
+        if let Some(permit) = &mut permit {
+            permit.shrink(bytes);
+        }
+        Self(permit)
+    }
+
+    /// Returns the same bytes, which now hold their [part](Self::shrink) of the share until the last of them is dropped.
+    pub(crate) fn hold(self, frame: Bytes) -> Bytes {
+        match self.shrink(frame.len()) {
+            Self(None) => frame,
+            share => Bytes::from_owner(HeldFrame { frame, _share: share }),
+        }
     }
 }
 

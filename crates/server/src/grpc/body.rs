@@ -50,14 +50,14 @@ impl<F: Future<Output = Status> + Send, D: Fn(&Failure) + Send> Frames for Until
 }
 
 /// Streams the messages that a task sends, and ends with it. Dropping this stops the task.
-pub(crate) struct FutureFrames {
-    messages: mpsc::Receiver<Framed>,
+pub(crate) struct FutureFrames<T = Bytes> {
+    messages: mpsc::Receiver<Result<T, Failure>>,
     #[expect(dead_code, reason = "its drop stops the task")]
     task: JoinSet<()>,
 }
 
-impl FutureFrames {
-    pub(crate) fn new<F>(start: impl FnOnce(mpsc::Sender<Framed>) -> F) -> Self
+impl<T: Send + 'static> FutureFrames<T> {
+    pub(crate) fn new<F>(start: impl FnOnce(mpsc::Sender<Result<T, Failure>>) -> F) -> Self
     where
         F: Future<Output = Result<(), Failure>> + Send + 'static,
     {
@@ -67,8 +67,8 @@ impl FutureFrames {
 
     fn spawn(
         sending: BoxFuture<'static, Result<(), Failure>>,
-        sender: mpsc::Sender<Framed>,
-        messages: mpsc::Receiver<Framed>,
+        sender: mpsc::Sender<Result<T, Failure>>,
+        messages: mpsc::Receiver<Result<T, Failure>>,
     ) -> Self {
         let mut task = JoinSet::new();
         task.spawn(async move {
@@ -79,11 +79,15 @@ impl FutureFrames {
         });
         Self { messages, task }
     }
+
+    pub(super) fn poll_message(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<T, Failure>>> {
+        self.messages.poll_recv(cx)
+    }
 }
 
 impl Frames for FutureFrames {
     fn poll_frames(&mut self, cx: &mut Context<'_>) -> Poll<Option<Framed>> {
-        self.messages.poll_recv(cx)
+        self.poll_message(cx)
     }
 }
 

@@ -13,6 +13,11 @@ use state::{OpOutput, TxnOutput};
 use crate::grpc::frame::framed;
 use crate::grpc::{Failure, Framed, SEND_BYTES};
 
+/// The numbers of the fields with pairs in [`Range`] and [`DeleteRange`], and of the range in [`RangeStream`].
+pub(crate) const KVS: u32 = 2;
+pub(crate) const PREVS: u32 = 3;
+pub(crate) const STREAMED_RANGE: u32 = 1;
+
 /// Encodes `message` as a gRPC frame.
 ///
 /// # Errors
@@ -44,16 +49,9 @@ impl Range {
     }
 }
 
-/// `RangeStreamResponse`.
-#[derive(Clone, PartialEq, Message)]
-pub(crate) struct RangeStream {
-    #[prost(message, optional, tag = "1")]
-    pub(crate) range: Option<Range>,
-}
-
 /// `RangeStreamResponse` with an encoded `RangeResponse`.
 #[derive(Clone, PartialEq, Message)]
-pub(crate) struct EncodedRangeStream {
+pub(crate) struct RangeStream {
     #[prost(bytes = "bytes", optional, tag = "1")]
     pub(crate) range: Option<Bytes>,
 }
@@ -172,9 +170,7 @@ mod tests {
         let expected = pb::RangeStreamResponse {
             range_response: Some(pb::RangeResponse { kvs: vec![kv("a"), kv("b")], ..Default::default() }),
         };
-        let encoded = EncodedRangeStream { range: Some(chunk.encode_to_vec().into()) };
-        check(&RangeStream { range: Some(chunk) }, &expected);
-        check(&encoded, &expected);
+        check(&RangeStream { range: Some(chunk.encode_to_vec().into()) }, &expected);
     }
 
     #[test]

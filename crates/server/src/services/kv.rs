@@ -11,13 +11,15 @@ use api::etcdserverpb::{
 use api::{Method, status};
 use bytes::Bytes;
 use mvcc::RangeOptions;
+use prost::Message as _;
 use state::{Command, OpOutput, Output, Permit, TxnOutput, compaction_key, nested_txn, range_options};
 
 use super::caller::{Caller, ReadRight};
 use super::route::Written::{Applied, Forwarded};
 use super::{GrpcResponse, GrpcServer, ReadScope, check, clients, decode, encode, list, memory, route};
 use crate::admission::{SMALL_BYTES, Share};
-use crate::grpc::{Failure, Framed};
+use crate::grpc::pairs::PairCutter;
+use crate::grpc::{Failure, Framed, pieces};
 use crate::member::MemberState;
 use crate::member::access_sampler::AccessSampler;
 
@@ -38,7 +40,11 @@ const OVERTAKEN_MAX: usize = 8;
 
 /// Reads a range for a caller that needs the whole response.
 pub(super) async fn range(server: &Arc<GrpcServer>, caller: &Caller, raw: Bytes) -> Framed {
-    match answer_range(server, caller, raw, false).await? {
+    whole(answer_range(server, caller, raw, false).await?)
+}
+
+fn whole(response: GrpcResponse) -> Framed {
+    match response {
         GrpcResponse::One(frame) => Ok(frame),
         GrpcResponse::Many(_) => unreachable!("no parts were requested"),
     }
@@ -262,13 +268,25 @@ pub(super) async fn put(server: &Arc<GrpcServer>, caller: &Caller, raw: Bytes) -
     }
 }
 
+/// Deletes a range for a caller that needs the whole response.
 pub(super) async fn delete_range(server: &Arc<GrpcServer>, caller: &Caller, raw: Bytes) -> Framed {
+    whole(answer_delete(server, caller, raw, false).await?)
+}
+
+/// Deletes a range. With `in_parts`, many previous pairs are returned [in pieces](crate::grpc::pairs).
+pub(super) async fn answer_delete(
+    server: &Arc<GrpcServer>,
+    caller: &Caller,
+    raw: Bytes,
+    in_parts: bool,
+) -> Result<GrpcResponse, Failure> {
     let request: &DeleteRangeRequest = &decode(&raw)?;
     check::delete_range(request)?;
     let ask = |permit: Permit<'_>| permit.delete_range(request);
     let command = server.authorize_write(caller, Command::delete_range(raw.clone()), ask).await?;
-    let mut share = Share::default();
+    let (mut share, mut began) = (Share::default(), None);
     if request.prev_kv {
+        began = in_parts.then(|| server.member.clock.now());
         server.audit_read(caller, Method::DeleteRange, &request.key, &request.range_end);
         let (reader, deleted) = (server.member.reader.clone(), deleted(request));
         let bytes = if has_many_keys(&reader, &deleted) {
@@ -280,10 +298,22 @@ pub(super) async fn delete_range(server: &Arc<GrpcServer>, caller: &Caller, raw:
         share = server.reserve(caller, bytes).await;
     }
     match server.write(caller, (Method::DeleteRange, &raw), 0, command, ask).await? {
-        Forwarded(response) => Ok(share.hold(response)),
+        Forwarded(response) => Ok(GrpcResponse::One(share.hold(response))),
         Applied(Output::DeleteRange { revision, deleted, prevs }) => {
-            let header = Some(server.member.header(revision));
-            Ok(share.hold(encode::frame(&encode::DeleteRange { header, deleted, prevs })?))
+            let head =
+                encode::DeleteRange { header: Some(server.member.header(revision)), deleted, prevs: vec![] };
+            let lengths = || prevs.iter().map(Bytes::len);
+            let Some(began) = began.filter(|_| lengths().sum::<usize>() > LARGE_BYTES) else {
+                return Ok(GrpcResponse::One(
+                    share.hold(encode::frame(&encode::DeleteRange { prevs, ..head })?),
+                ));
+            };
+            let cutter = PairCutter::new(&head.encode_to_vec(), (encode::PREVS, lengths()), Vec::new())?;
+            let took = server.member.clock.now().saturating_sub(began);
+            server.log_stats(Method::DeleteRange.path(), || caller.clone(), took, &raw, Ok(cutter.length()));
+            let send =
+                |client: pieces::PieceSender| async move { client.forward(cutter.cut(prevs, share)).await };
+            Ok(GrpcResponse::Many(Box::new(pieces::spawn(&server.admission, caller.connection, send))))
         }
         Applied(other) => Err(mismatched(&other)),
     }

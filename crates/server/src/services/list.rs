@@ -1,8 +1,7 @@
 //! Sends a large response of Range while its values are being read.
 //!
-//! Creating the whole response first takes several times as long, mostly for the kernel to provide the memory.
-//! Here the memory of a piece that was sent is used again for a later one. The reading thread waits for the
-//! client, so a response of any size holds a few megabytes, and the positions of its records.
+//! The reading thread waits for the client, so a response of any size holds a few megabytes, and the positions of its
+//! records.
 //!
 //! The values come from a snapshot of the backend, which keeps compacted records on disk. So a member that is short
 //! of disk space does not wait for a slow client.
@@ -14,15 +13,14 @@ use api::{Method, status};
 use futures_util::stream;
 use mvcc::{List, RangeOptions, Target};
 use prost::Message as _;
-use prost::encoding::{self, encoded_len_varint};
 use tokio::sync::{mpsc, oneshot};
 
 use super::caller::{Caller, ReadRight};
 use super::{GrpcServer, encode};
 use crate::admission::{PoolPermit, Share};
-use crate::grpc::body::FutureFrames;
+use crate::grpc::pairs::PairCutter;
 use crate::grpc::pieces::{self, PIECE_BYTES};
-use crate::grpc::{Failure, Framed, Frames, SEND_BYTES, frame};
+use crate::grpc::{Failure, Framed, Frames};
 
 /// The size of the values that are read at a time. They fit into the cache of a core.
 const CHUNK_BYTES: usize = 256 * 1024;
@@ -36,8 +34,6 @@ const KEY_BYTES: usize = 24;
 const WAIT_MAX: Duration = Duration::from_secs(20);
 /// How often a waiting response checks that.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
-/// The number of the field `kvs` in `RangeResponse`.
-const KVS: u32 = 2;
 
 /// Whether the response consists of stored records whose order is known before they are read.
 pub(super) fn is_possible(options: &RangeOptions) -> bool {
@@ -97,8 +93,8 @@ impl ListRequest {
                 // The keys may grow further until the next attempt.
                 return reply(Ok(Attempt::Again(needed + needed / 4)));
             }
-            let (head, tail, length) = match self.envelope(list, revision) {
-                Ok(envelope) => envelope,
+            let cutter = match self.envelope(list, revision) {
+                Ok(cutter) => cutter,
                 Err(failure) => return reply(Err(failure)),
             };
             drop(turn);
@@ -106,9 +102,10 @@ impl ListRequest {
             // A failure must not wait for the client.
             let last = sender.try_reserve().expect("the queue is empty");
             reply(Ok(Attempt::Begun(self.frames(share, queued))));
+            let length = cutter.length();
             let mut pieces =
-                ResponsePieces { request: self, sender: &sender, piece: head, waited: Duration::ZERO };
-            if let Err(failure) = host::block_on(pieces.send_all(list, &tail)) {
+                ResponsePieces { request: self, sender: &sender, cutter, waited: Duration::ZERO };
+            if let Err(failure) = host::block_on(pieces.send_all(list)) {
                 member.damage.report(&failure);
                 return last.send(Err(failure));
             }
@@ -123,27 +120,23 @@ impl ListRequest {
         }
     }
 
-    /// Checks that the list may be sent. Returns the bytes before and after its pairs, and the length of the message.
-    fn envelope(&self, list: &List<'_>, revision: i64) -> Result<(Vec<u8>, Vec<u8>, usize), Failure> {
+    /// Checks that the list may be sent, and begins its message.
+    fn envelope(&self, list: &List<'_>, revision: i64) -> Result<PairCutter, Failure> {
         let member = &self.server.member;
         self.right.recheck(&member.users.rules())?;
         let head = encode::Range { header: Some(member.header(revision)), ..Default::default() };
-        let head = encode::frame(&head)?.slice(frame::PREFIX_BYTES..);
-        let tail = encode::Range { more: list.more, count: list.count, ..Default::default() }.encode_to_vec();
-        let length = head.len() + list.lengths().map(field_len).sum::<usize>() + tail.len();
-        if length > SEND_BYTES {
-            return Err(Failure::too_large_to_send(length, SEND_BYTES));
-        }
-        member.access_sampler.read(&self.options.key, &self.options.range_end, length);
-        Ok(([&frame::prefix(length)[..], &head].concat(), tail, length))
+        let tail = encode::Range { more: list.more, count: list.count, ..Default::default() };
+        let cutter =
+            PairCutter::new(&head.encode_to_vec(), (encode::KVS, list.lengths()), tail.encode_to_vec())?;
+        member.access_sampler.read(&self.options.key, &self.options.range_end, cutter.length());
+        Ok(cutter)
     }
 
     /// The response, which passes the queued pieces to the client.
     fn frames(&self, share: Share, mut queued: mpsc::Receiver<Framed>) -> Box<dyn Frames> {
-        let (admission, connection) = (Arc::clone(&self.server.admission), self.caller.connection);
-        Box::new(FutureFrames::new(|client| async move {
+        Box::new(pieces::spawn(&self.server.admission, self.caller.connection, |client| async move {
             let _share = share;
-            pieces::forward(&admission, connection, stream::poll_fn(|cx| queued.poll_recv(cx)), &client).await
+            client.forward(stream::poll_fn(move |cx| queued.poll_recv(cx))).await
         }))
     }
 }
@@ -158,46 +151,26 @@ fn memory(list: &List<'_>) -> usize {
 struct ResponsePieces<'a> {
     request: &'a ListRequest,
     sender: &'a mpsc::Sender<Framed>,
-    piece: Vec<u8>,
+    cutter: PairCutter,
     /// How long the queue has been full.
     waited: Duration,
 }
 
 impl ResponsePieces<'_> {
-    /// Loads the key-value pairs, and sends them as fields of the response, followed by `tail`.
-    async fn send_all(&mut self, list: &List<'_>, tail: &[u8]) -> Result<(), Failure> {
-        let (mut chunks, mut head) = (list.chunks(CHUNK_BYTES), Vec::new());
+    /// Loads the key-value pairs, and sends the response.
+    async fn send_all(&mut self, list: &List<'_>) -> Result<(), Failure> {
+        let mut chunks = list.chunks(CHUNK_BYTES);
         loop {
-            let turn = self.request.server.admission.turn(self.request.caller.connection).await;
-            let Some(kvs) = chunks.next() else { break };
-            drop(turn);
-            for kv in kvs? {
-                head.clear();
-                encoding::encode_key(KVS, encoding::WireType::LengthDelimited, &mut head);
-                encoding::encode_varint(kv.len() as u64, &mut head);
-                self.push(&head).await?;
-                self.push(&kv).await?;
+            while let Some(piece) = self.cutter.pop() {
+                self.send(piece).await?;
             }
+            let _turn = self.request.server.admission.turn(self.request.caller.connection).await;
+            let Some(kvs) = chunks.next() else { return Ok(()) };
+            kvs?.into_iter().for_each(|kv| self.cutter.push(&kv));
         }
-        self.push(tail).await?;
-        self.send().await
     }
 
-    async fn push(&mut self, mut bytes: &[u8]) -> Result<(), Failure> {
-        while !bytes.is_empty() {
-            if self.piece.len() == PIECE_BYTES {
-                self.send().await?;
-            }
-            let room = PIECE_BYTES - self.piece.len();
-            let (fitting, rest) = bytes.split_at(room.min(bytes.len()));
-            self.piece.reserve_exact(room);
-            self.piece.extend_from_slice(fitting);
-            bytes = rest;
-        }
-        Ok(())
-    }
-
-    async fn send(&mut self) -> Result<(), Failure> {
+    async fn send(&mut self, piece: bytes::Bytes) -> Result<(), Failure> {
         let member = &self.request.server.member;
         while self.sender.capacity() == 0 && !self.sender.is_closed() {
             if self.waited > WAIT_MAX && member.disk.is_short() {
@@ -209,11 +182,6 @@ impl ResponsePieces<'_> {
             drop(member.host.timeout(CHECK_INTERVAL, self.sender.reserve_many(PIECES_AHEAD / 2)).await);
             self.waited += member.clock.now().saturating_sub(began);
         }
-        self.sender.try_send(Ok(std::mem::take(&mut self.piece).into())).map_err(|_| Failure::canceled())
+        self.sender.try_send(Ok(piece)).map_err(|_| Failure::canceled())
     }
-}
-
-/// The size of a key-value pair of this length as a field.
-fn field_len(length: usize) -> usize {
-    encoding::key_len(KVS) + encoded_len_varint(length as u64) + length
 }

@@ -10,8 +10,8 @@ use futures_util::future::BoxFuture;
 use super::caller::{Caller, Needs};
 use super::store::{activity, builds, member_survey, prefix_quotas, space, standby, top, usage};
 use super::{
-    GrpcServer, auth, cluster, decode, election, health, kv, lease, lock, maintenance, range_stream,
-    reflection, snapshot, watch,
+    GrpcResponse, GrpcServer, auth, cluster, decode, election, health, kv, lease, lock, maintenance,
+    range_stream, reflection, snapshot, watch,
 };
 use crate::grpc::{Failure, Framed, Frames, Messages};
 
@@ -43,8 +43,15 @@ pub(super) enum Audited {
 pub(super) enum Handler {
     /// One request, one response.
     Unary(for<'a> fn(&'a Arc<GrpcServer>, &'a Caller, Bytes) -> BoxFuture<'a, Framed>),
-    /// The unary method Range, which sends a large response while it reads it.
-    Range,
+    /// A unary method that may send its key-value pairs without encoding the whole response, if the last argument allows it.
+    Pairs(
+        for<'a> fn(
+            &'a Arc<GrpcServer>,
+            &'a Caller,
+            Bytes,
+            bool,
+        ) -> BoxFuture<'a, Result<GrpcResponse, Failure>>,
+    ),
     /// A stream of requests and responses.
     Stream(for<'a> fn(&'a Arc<GrpcServer>, &'a Caller, &'a mut Messages<'_>) -> BoxFuture<'a, Opened>),
 }
@@ -110,6 +117,22 @@ macro_rules! retried {
     };
 }
 
+/// A [repeated](GrpcServer::retry_on_stale_auth) method whose response may have many key-value pairs.
+macro_rules! pairs {
+    ($method:ident, $handler:path) => {
+        ServedMethod::new(
+            Method::$method,
+            Needs::Request,
+            Audited::Keys,
+            Handler::Pairs(|server, caller, raw, in_parts| {
+                let answer = move |raw| $handler(server, caller, raw, in_parts);
+                Box::pin(server.retry_on_stale_auth(caller, raw, answer))
+            }),
+        )
+        .reserving()
+    };
+}
+
 /// A method that changes users or roles.
 macro_rules! change {
     ($method:ident, $change:path) => {
@@ -141,10 +164,10 @@ macro_rules! stream {
 static METHODS: &[ServedMethod] = &[
     // The most frequent methods come first.
     // On a learner, the handler refuses linearizable ranges.
-    ServedMethod::new(Method::Range, Needs::Request, Audited::Keys, Handler::Range).on_learner().reserving(),
+    pairs!(Range, kv::answer_range).on_learner(),
     retried!(Put, Request, Keys, kv::put).reserving(),
     retried!(Txn, Request, Keys, kv::txn).reserving(),
-    retried!(DeleteRange, Request, Keys, kv::delete_range).reserving(),
+    pairs!(DeleteRange, kv::answer_delete),
     unary!(Compact, Root, Call, kv::compact),
     stream!(RangeStream, Request, Keys, range_stream::open),
     stream!(Watch, Request, Keys, watch::open),

@@ -8,17 +8,18 @@ use std::sync::Arc;
 use api::etcdserverpb::RangeRequest;
 use api::etcdserverpb::range_request::SortTarget;
 use bytes::Bytes;
+use prost::Message as _;
 use prost::encoding::{decode_key, decode_varint};
 use state::range_options;
-use tokio::sync::mpsc;
 
 use super::caller::Caller;
 use super::methods::Opened;
 use super::{GrpcServer, ReadScope, check, decode, encode, kv};
 use crate::admission::{Admission, ConnectionId};
-use crate::grpc::body::FutureFrames;
 use crate::grpc::frame::PREFIX_BYTES;
-use crate::grpc::{Failure, Framed, Messages, frame, pieces};
+use crate::grpc::pairs::{self, PairCutter};
+use crate::grpc::pieces::{self, PieceSender};
+use crate::grpc::{Failure, Messages, frame};
 use crate::member::MemberState;
 
 pub(super) async fn open(server: &Arc<GrpcServer>, caller: &Caller, messages: &mut Messages<'_>) -> Opened {
@@ -33,10 +34,10 @@ async fn begin(server: &Arc<GrpcServer>, caller: &Caller, raw: Bytes) -> Opened 
     let (connection, chunk_bytes) = (caller.connection, server.limits.request_bytes);
     if request.sort_target() != SortTarget::Key && !request.count_only {
         let mut range = SortedResponse::new(kv::range(server, caller, raw).await?);
-        return Ok(Box::new(FutureFrames::new(|client| async move {
+        return Ok(Box::new(pieces::spawn(&admission, connection, |client| async move {
             loop {
                 let (chunk, is_last) = range.next_chunk(chunk_bytes);
-                pieces::send(&admission, connection, chunk, &client).await?;
+                client.send(chunk).await?;
                 if is_last {
                     return Ok(());
                 }
@@ -54,7 +55,7 @@ async fn begin(server: &Arc<GrpcServer>, caller: &Caller, raw: Bytes) -> Opened 
     let chunks = server.member.reader.stream(options, chunk_bytes)?;
     // All chunks are read at the current revision, so one check is enough.
     right.recheck(&server.member.users.rules())?;
-    Ok(Box::new(FutureFrames::new(|client| {
+    Ok(Box::new(pieces::spawn(&server.admission, connection, |client| {
         send(member, admission, connection, chunk_bytes, range, chunks, client)
     })))
 }
@@ -68,37 +69,36 @@ async fn send(
     chunk_bytes: usize,
     (key, range_end): (Bytes, Bytes),
     chunks: mvcc::RangeStream,
-    client: mpsc::Sender<Framed>,
+    client: PieceSender,
 ) -> Result<(), Failure> {
     let mut rest = Some(chunks);
     while let Some(chunks) = rest {
-        // The data is in memory twice while it is encoded.
+        // The number of keys adapts only to a chunk that is twice as large.
         let share = admission.reserve(connection, 2 * chunk_bytes).await;
         let state = Arc::clone(&member);
         let (chunk, share) =
             admission.run(connection, chunk_bytes, move || (read(&state, chunks), share)).await?;
-        let (frame, more) = chunk?;
-        member.access_sampler.read(&key, &range_end, frame.len());
-        pieces::send(&admission, connection, share.hold(frame), &client).await?;
+        let (cutter, kvs, more) = chunk?;
+        member.access_sampler.read(&key, &range_end, cutter.length());
+        client.forward(cutter.cut(kvs, share)).await?;
         rest = more;
     }
     Ok(())
 }
 
-/// Returns the next chunk, and the rest of the range unless this was the last one.
+/// Returns the next chunk with its pairs, and the rest of the range unless this was the last one.
 fn read(
     member: &MemberState,
     mut chunks: mvcc::RangeStream,
-) -> Result<(Bytes, Option<mvcc::RangeStream>), Failure> {
-    let chunk = chunks.next_chunk()?;
-    let header = chunk.last.then(|| member.header(chunk.revision));
-    let range = encode::Range { header, kvs: chunk.kvs, more: chunk.more, count: chunk.count };
-    if !chunk.last {
-        return Ok((encode::frame(&encode::RangeStream { range: Some(range) })?, Some(chunks)));
-    }
-    let last = encode::frame(&range)?.slice(PREFIX_BYTES..);
-    drop(range);
-    Ok((encode::frame(&encode::EncodedRangeStream { range: Some(last) })?, None))
+) -> Result<(PairCutter, Vec<Bytes>, Option<mvcc::RangeStream>), Failure> {
+    let mvcc::Chunk { revision, kvs, more, count, last } = chunks.next_chunk()?;
+    let header = encode::Range { header: last.then(|| member.header(revision)), ..Default::default() };
+    let tail = encode::Range { more, count, ..Default::default() }.encode_to_vec();
+    let (mut head, lengths) = (Vec::new(), || kvs.iter().map(Bytes::len));
+    let length = header.encoded_len() + pairs::field_len(encode::KVS, lengths()) + tail.len();
+    pairs::begin_field(encode::STREAMED_RANGE, length, &mut head);
+    head.extend(header.encode_to_vec());
+    Ok((PairCutter::new(&head, (encode::KVS, lengths()), tail)?, kvs, (!last).then_some(chunks)))
 }
 
 /// A complete response of Range, which is sent in chunks.
@@ -131,7 +131,7 @@ impl SortedResponse {
 
 /// Encodes a chunk from encoded fields.
 fn chunk(fields: &[&[u8]]) -> Bytes {
-    frame::message(&encode::EncodedRangeStream { range: Some(fields.concat().into()) })
+    frame::message(&encode::RangeStream { range: Some(fields.concat().into()) })
 }
 
 /// Returns the size of the next field if it is a message with this number.
@@ -167,8 +167,9 @@ mod tests {
         let taken = admission.reserve(connection, 2 * MIB).await;
         let waiting = Arc::clone(&admission);
         let range = (Bytes::from("a"), Bytes::from("b"));
-        let mut stream =
-            FutureFrames::new(|client| send(member, waiting, connection, MIB, range, chunks, client));
+        let mut stream = pieces::spawn(&admission, connection, |client| {
+            send(member, waiting, connection, MIB, range, chunks, client)
+        });
         // Lets the task run.
         tokio::task::yield_now().await;
         assert!(poll_fn(|cx| stream.poll_frames(cx)).now_or_never().is_none());

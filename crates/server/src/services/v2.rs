@@ -32,7 +32,6 @@ use super::audit::{V2Login, Via};
 use super::loopback::LoopbackClient;
 use super::{GrpcResponse, GrpcServer};
 use crate::admission::{Prepaid, SMALL_BYTES, Share};
-use crate::grpc::body::FutureFrames;
 use crate::grpc::frame::PREFIX_BYTES;
 use crate::grpc::{Failure, Frames, Messages, frame, pieces};
 use crate::transport::CommonName;
@@ -142,14 +141,13 @@ impl V2Client {
     pub(crate) fn stream(&self, lines: BoxStream<'static, Bytes>) -> Box<dyn Frames> {
         let this = self.clone();
         let mut lines = lines.take_until(Box::pin(super::watch::leaderless_timeout(&self.server)));
-        let frames = FutureFrames::new(|client| async move {
+        let frames = pieces::spawn(&self.server.admission, self.origin().connection, |client| async move {
             while let Some(line) = lines.next().await {
                 let line = this.hold(line);
                 if line.len() < SMALL_BYTES {
-                    client.send(Ok(line)).await.map_err(|_| Failure::canceled())?;
+                    client.send_whole(line).await?;
                 } else {
-                    let (admission, connection) = (&this.server.admission, this.origin().connection);
-                    Box::pin(pieces::send(admission, connection, line, &client)).await?;
+                    Box::pin(client.send(line)).await?;
                 }
             }
             Ok(())

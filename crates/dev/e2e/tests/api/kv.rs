@@ -55,7 +55,9 @@ each_target! {
 
         all.sort_by(|a, b| a.key.cmp(&b.key));
         assert!(member.range(range("a", "z")).await.kvs == all);
-        member.delete_with(delete("k12", "z")).await;
+        let deleted = member.delete_with(pb::DeleteRangeRequest { prev_kv: true, ..delete("k12", "z") }).await;
+        assert!(deleted.prev_kvs == all[12..]);
+        assert_eq!((deleted.deleted, revision(deleted.header.as_ref())), (28, 42));
         for limit in [0, 40] {
             let older = member.range(pb::RangeRequest { revision: 41, limit, ..range("a", "z") }).await;
             assert!(older.kvs == all);

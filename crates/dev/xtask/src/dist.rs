@@ -135,11 +135,12 @@ fn common_files(input: &Input, prefix: &str) -> Result<Tree, String> {
         tree.file(&format!("{prefix}share/etcd-rs/{file}"), mode, input.contrib(file)?);
     }
     // Errors, findings and alerts cite these pages.
-    for page in
-        list(&input.root.join("docs"))?.iter().filter(|path| path.extension().is_some_and(|it| it == "md"))
-    {
-        let name = page.file_name().unwrap_or_default().display();
-        tree.file(&format!("{prefix}share/doc/etcd-rs/docs/{name}"), 0o644, read(page)?);
+    for folder in ["docs", "docs/reference"] {
+        let files = list(&input.root.join(folder))?;
+        for page in files.iter().filter(|path| path.extension().is_some_and(|it| it == "md")) {
+            let name = page.file_name().unwrap_or_default().display();
+            tree.file(&format!("{prefix}share/doc/etcd-rs/{folder}/{name}"), 0o644, read(page)?);
+        }
     }
     tree.file(&format!("{prefix}share/doc/etcd-rs/LICENSE"), 0o644, read(&input.root.join("LICENSE"))?);
     tree.file(&format!("{prefix}share/doc/etcd-rs/THIRD-PARTY-LICENSES"), 0o644, input.licenses.clone());

@@ -214,7 +214,7 @@ macro_rules! pages {
 
         #[test]
         fn every_page_is_tested() {
-            for folder in ["docs", "docs/internals"] {
+            for folder in ["docs", "docs/internals", "docs/reference"] {
                 for file in fs::read_dir(root().join(folder)).unwrap() {
                     let page = format!("{folder}/{}", file.unwrap().file_name().display());
                     assert!(root().join(&page).is_dir() || [$($page),+].contains(&&*page), "add {page} to `pages!`");
@@ -242,6 +242,7 @@ pages! {
     embedding_commands_work: "docs/embedding.md"
     export_commands_work: "docs/export.md"
     extensions_commands_work: "docs/extensions.md"
+    flags_commands_work: "docs/reference/flags.md"
     formats_commands_work: "docs/internals/formats.md"
     glossary_commands_work: "docs/glossary.md"
     installation_commands_work: "docs/installation.md"

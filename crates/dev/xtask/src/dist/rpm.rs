@@ -7,10 +7,11 @@ use super::{DESCRIPTION, Input, SUMMARY, VERSION, system_files};
 pub(super) const RELEASE: &str = "1";
 
 /// The directories that belong to this package alone.
-const DIRECTORIES: [&str; 6] = [
+const DIRECTORIES: [&str; 7] = [
     "/etc/etcd-rs",
     "/usr/share/doc/etcd-rs",
     "/usr/share/doc/etcd-rs/docs",
+    "/usr/share/doc/etcd-rs/docs/reference",
     "/usr/share/etcd-rs",
     "/usr/share/etcd-rs/grafana",
     "/usr/share/etcd-rs/prometheus",

@@ -35,7 +35,13 @@ sed -i 's/$/ --max-txn-ops=77/' $unit
 refuses 'PROBLEM .*--max-txn-ops has changed' from
 halt 1
 refuses 'etcd does not run' from
+# A disabled unit may have another store than the site's, so only a running member shows that it is the right one.
+says 'dry run' to --dry-run h1
+touch hosts/h1/disabled
+refuses 'no unit etcd.service is enabled' to
 start 1
+says 'dry run' from --dry-run h1
+rm hosts/h1/disabled
 install -D /dev/null $unit.d/zz-etcd-rs-block.conf
 refuses '0.1.6 has not finished' from
 refuses '0.1.6 has not finished' to
@@ -65,6 +71,13 @@ rmdir "$data/member.converting"
 halt 1
 switch from h1
 has 1 a old
+
+# The command must not choose between two switched units. Other drop-ins do not count.
+other=${unit%/*}/a.service.d
+install -D $drop_in "$other/zz-etcd-rs.conf"
+refuses 'several units have zz-etcd-rs.conf' to
+mv "$other"/{zz-etcd-rs,site}.conf
+says 'dry run' to --dry-run h1
 
 # Regression: the rollback missed etcd's binary only after the stop.
 mv bin/etcd .
@@ -151,3 +164,21 @@ if ctl 1 put a full; then exit 1; fi
 fails 'NOSPACE rejects writes' to h1
 runs etcd 1
 halt 1
+
+# This member accepts none of its own certificates. Without --cert, the command could not see whether the member is back.
+for role in server client; do "$ROOT/contrib/make-certs" $role 127.0.0.13; done
+create 3 --election-timeout=500 --{cert-file="$PWD"/server/etcd.crt,key-file="$PWD"/server/etcd.key} \
+    --client-cert-auth --trusted-ca-file="$PWD/client/ca.crt"
+sed -i 's|client-urls=http:|client-urls=https:|g' hosts/h3/etc/systemd/system/etcd.service
+ETCDCTL_CACERT=server/ca.crt ETCDCTL_CERT=client/etcd.crt ETCDCTL_KEY=client/etcd.key start 3
+certificate=(--cert="$PWD/client/etcd.crt" --key="$PWD/client/etcd.key")
+process=$(<hosts/h3/pid)
+fails 'with --cert and --key' from h3
+[[ $(<hosts/h3/pid) == "$process" && ! -e hosts/h3/etc/systemd/system/etcd.service.d ]]
+switch from "${certificate[@]}" h3
+process=$(<hosts/h3/pid)
+fails 'with --cert and --key' to h3
+[[ $(<hosts/h3/pid) == "$process" ]]
+runs etcd-rs 3
+says 'dry run' to --dry-run "${certificate[@]}" h3
+halt 3

@@ -65,6 +65,14 @@ printf '[Service]\nExecStart=\n%s\n' "$(sed "s|=[^ ]*|=$(type -P etcd-rs)|" host
 start 4
 wait_until says 'already run etcd-rs' from h1 h2 h4
 
+# A learner would keep the members from agreeing on a rollback, after all have restarted. A finished switch allows one.
+wait_until ctl 1 member add m6 --learner --peer-urls=http://127.0.0.16:2380
+processes=$(cat hosts/h[124]/pid)
+fails 'promote or remove .*127.0.0.16' to h1 h2 h4
+[[ $(cat hosts/h[124]/pid) == "$processes" ]]
+says 'already run etcd-rs' from h1 h2 h4
+wait_until ctl 1 member remove "$(ctl 1 member list | grep 127.0.0.16 | cut -d, -f1)"
+
 # The other command ends an interrupted rollback. Otherwise the restarts of the other hosts would complete it some day.
 interrupt select to h1 h2 h4
 grep 'TO=etcd"' "$(drop_ins 1)/zz-etcd-rs.conf"

@@ -1,4 +1,4 @@
-# docs/deployment.md explains how to install, scale and repair a cluster.
+# docs/helm.md explains how to install, scale and repair a cluster.
 
 # All names begin with NAME. That is the name of the release, or RELEASE-nameOverride unless the release's name contains
 # nameOverride, or fullnameOverride. Do not change NAME later: the volumes belong to it.
@@ -26,7 +26,7 @@ image:
 #   west: {replicas: 2, leaderPriority: 1, nodeSelector: {topology.kubernetes.io/zone: west}}
 #   third: {replicas: 1, nodeSelector: {topology.kubernetes.io/zone: north}}
 #
-# With several groups of voters, an upgrade does not restart them; see docs/deployment.md. A restarted pod becomes ready
+# With several groups of voters, an upgrade does not restart them; see docs/helm.md. A restarted pod becomes ready
 # once its peers resolve its new address, which takes up to 30 s with the usual CoreDNS cache.
 groups:
   voter:
@@ -136,7 +136,7 @@ backup:
   extraVolumes: []
   extraVolumeMounts: []
 
-# Disaster recovery and point-in-time restore (PITR): see docs/disaster.md.
+# Disaster recovery and point-in-time restore (PITR): see docs/helm.md.
 restore:
   # Replaces the data of the cluster with this ID. "1@cluster=ID" restores the latest point,
   # "1@2026-12-24T09:15:00Z@cluster=ID" restores that time, and "1@empty@cluster=ID" starts an empty cluster.

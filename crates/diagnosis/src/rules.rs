@@ -1,4 +1,4 @@
-//! The table of checks. `docs/check.md` lists them, and `etcd-rs-ctl check cluster --help` their thresholds.
+//! The table of checks. `docs/reference/tools.md` lists them, and `check cluster --help` their thresholds.
 
 mod availability;
 pub(crate) mod backup;

@@ -1,4 +1,5 @@
-//! The audit log: JSON lines that say who changed or read what. `docs/audit.md` describes them.
+//! The audit log: JSON lines that say who changed or read what.
+//! `docs/reference/logs-and-metrics.md` describes them.
 //!
 //! ```text
 //! Applier   ── changes of keys ────────┐

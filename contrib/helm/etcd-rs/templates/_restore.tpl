@@ -99,7 +99,7 @@ second cluster when it returns.
 {{- if and (include "etcd-rs.request" .) (include "etcd-rs.restartsAll" .) (not (include "etcd-rs.repaired" .)) }}
 {{- range $installed.voters | default "" | splitList "," | compact }}
 {{- if not (has . (include "etcd-rs.voters" $ | splitList ",")) }}
-{{- fail (printf "a restore needs every voter, and these values leave out %s, whose old data could form a second cluster. Keep the replicas, and scale down after the restore. If too few nodes are left, add --set member.spreadBy= and give each Pending pod a new volume; see docs/disaster.md" (splitList "=" . | first)) }}
+{{- fail (printf "a restore needs every voter, and these values leave out %s, whose old data could form a second cluster. Keep the replicas, and scale down after the restore. If too few nodes are left, add --set member.spreadBy= and give each Pending pod a new volume; see docs/helm.md" (splitList "=" . | first)) }}
 {{- end }}
 {{- end }}
 {{- end }}

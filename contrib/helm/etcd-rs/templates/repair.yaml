@@ -14,7 +14,7 @@
 {{- $name = ternary $installed $other (eq $checksum (dig "metadata" "annotations" "etcd-rs/checksum" "" .)) }}
 {{- range .status.containerStatuses }}
 {{- if and .ready (eq .name "etcd-rs") (ne $pod.spec.hostname $repair.member) }}
-{{- fail (printf "%[1]s is a cluster of its own already, and %[2]s would become a second one. Continue with %[1]s, or first give %[1]s a new volume as docs/deployment.md says; its pod is %[3]s" $pod.spec.hostname $repair.member $installed) }}
+{{- fail (printf "%[1]s is a cluster of its own already, and %[2]s would become a second one. Continue with %[1]s, or first give %[1]s a new volume as docs/helm.md says; its pod is %[3]s" $pod.spec.hostname $repair.member $installed) }}
 {{- end }}
 {{- end }}
 {{- end }}

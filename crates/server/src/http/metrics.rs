@@ -1,6 +1,6 @@
 //! `/metrics` in Prometheus' text format, with etcd's names where etcd has the same metric.
 //!
-//! `docs/compatibility.md` lists the missing metrics of etcd, with the reasons.
+//! `docs/reference/logs-and-metrics.md` lists the missing metrics of etcd, with the reasons.
 
 mod audit;
 mod calls;

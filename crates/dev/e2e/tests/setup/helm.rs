@@ -1,4 +1,4 @@
-//! The Helm chart: its pods run as processes through the procedures of docs/deployment.md.
+//! The Helm chart: its pods run as processes through the procedures of docs/helm.md.
 
 mod dependency;
 mod disaster;

@@ -509,7 +509,7 @@ impl Newcomer<'_, '_> {
         let reason = format!(
             "cluster {cluster} has no leader that responds. A majority of its voters must run with their data. If their \
              data is lost, continue from a member that has its data ({survivors}), unless a backup has later writes; \
-             see \"Recover from quorum loss\" in docs/recovery.md, or in docs/deployment.md for Helm"
+             see \"Recover from quorum loss\" in docs/recovery.md, or in docs/helm.md for Helm"
         );
         while let Some(response) = responses.next().await {
             match response {

@@ -1,4 +1,4 @@
-//! The members restore their backup as docs/disaster.md says, and leave it alone in the harmless situations.
+//! The members restore their backup as docs/helm.md says, and leave it alone in the harmless situations.
 
 use std::fs;
 use std::path::Path;

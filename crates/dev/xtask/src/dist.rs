@@ -1,15 +1,17 @@
 //! `cargo xtask dist`: packages the program of `scripts/build-static` as a tarball, Debian packages, an RPM package
-//! and an image.
+//! and an image, and writes its SBOM.
 //!
 //! The same program at the same commit gives the same bytes: archives are sorted, belong to root, and carry
 //! the time of the commit, or that of the variable `SOURCE_DATE_EPOCH`.
 
+mod crates;
 mod deb;
 mod image;
 mod licenses;
 mod man;
 mod program;
 mod rpm;
+mod sbom;
 mod tree;
 
 use std::fs;
@@ -18,6 +20,7 @@ use std::process::Command;
 
 use ring::digest::{SHA256, digest};
 
+use crates::Crates;
 use program::Program;
 pub(crate) use tree::Tree;
 use tree::gzip;
@@ -63,11 +66,12 @@ impl Input {
 pub(crate) fn run(root: &Path, program: &Path, out: &Path) -> Result<(), String> {
     fs::create_dir_all(out).map_err(|error| format!("{}: {error}", out.display()))?;
     let program = Program::read(program, out)?;
+    let crates = Crates::of_program(root, program.arch)?;
     let input = Input {
         root: root.to_owned(),
         time: time(root)?,
         pages: man::pages(&program)?,
-        licenses: licenses::of_program(root, program.arch)?,
+        licenses: licenses::of_program(root, &crates.of_others)?,
         program,
     };
     let (arch, debian_arch) = (input.program.arch, input.program.debian_arch);
@@ -81,6 +85,7 @@ pub(crate) fn run(root: &Path, program: &Path, out: &Path) -> Result<(), String>
         (format!("etcd-rs-as-etcd_{VERSION}_all.deb"), "etcd's names for it", deb::names_package(&input)?),
         (format!("etcd-rs-{VERSION}-{}.{arch}.rpm", rpm::RELEASE), "RPM package", rpm::package(&input)?),
         (format!("{name}.oci.tar"), &image, image::archive(&input, &tags)?),
+        (format!("{name}.cdx.json"), "SBOM", sbom::document(&input, &crates, out)?),
     ];
 
     let sums: String =

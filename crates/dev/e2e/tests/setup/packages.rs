@@ -81,12 +81,41 @@ fn script(name: &str) -> PathBuf {
 fn the_same_program_makes_the_same_packages_and_all_are_listed() {
     let sums = |directory: &Path| fs::read_to_string(directory.join("SHA256SUMS")).unwrap();
     let first = sums(packages());
-    assert_eq!(first.lines().count(), 5);
+    assert_eq!(first.lines().count(), 6);
     run(Command::new("sha256sum").args(["--check", "--strict", "SHA256SUMS"]).current_dir(packages()));
     let (again, listed) = packaged("dist-again");
     assert_eq!(sums(&again), first);
     for file in fs::read_dir(again).unwrap() {
         assert!(listed.contains(file.unwrap().path().to_str().unwrap()), "{listed}");
+    }
+}
+
+#[test]
+fn the_sbom_describes_the_binary_of_the_packages() {
+    let text = fs::read_to_string(package(".cdx.json")).unwrap();
+    let sbom: Value = serde_json::from_str(&text).unwrap();
+    let component = |name: &str| sbom["components"].as_array().unwrap().iter().find(|it| it["name"] == name);
+    let depends = |from: &str, to: &str| {
+        let [from, to] = [from, to].map(|name| &component(name).unwrap()["bom-ref"]);
+        let entry = sbom["dependencies"].as_array().unwrap().iter().find(|it| it["ref"] == *from);
+        entry.unwrap()["dependsOn"].as_array().unwrap().contains(to)
+    };
+    assert_eq!(component("etcd-rs-ctl").unwrap()["version"], env!("CARGO_PKG_VERSION"));
+    // RocksDB's own version follows the plus.
+    assert!(component("librocksdb-sys").unwrap()["version"].as_str().unwrap().contains('+'));
+    assert!(component("libc6").is_some() && component("libstdc++6").is_some());
+    for unlinked in ["etcd-rs-testing", "proptest", "rpm", "bindgen", "serde_derive", "windows-sys"] {
+        assert_eq!(component(unlinked), None);
+    }
+    assert!(depends("etcd-rs-ctl", "etcd-rs-server") && depends("etcd-rs-raftlog", "openraft"));
+    // Only the tests of this crate use `bytes`.
+    assert!(!depends("etcd-rs-ctl", "bytes"));
+
+    let sum = run(Command::new("sha256sum").arg(unpacked_tarball().path().join("bin/etcd-rs")));
+    assert_eq!(sbom["metadata"]["component"]["hashes"][0]["content"], sum[..64]);
+    let checkout = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(3).unwrap();
+    for directory in [checkout, packages()] {
+        assert!(!text.contains(&format!("{}/", directory.display())), "{}", directory.display());
     }
 }
 

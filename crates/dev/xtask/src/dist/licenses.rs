@@ -1,12 +1,12 @@
 //! Collects the licences of all code of others in the program: crates, the C and C++ libraries in them, and the
 //! libraries of the compilers.
 
-use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::Command;
 
 use serde_json::Value;
 
+use super::crates::field;
 use super::{list, read, text};
 
 /// Code within a crate that has a licence of its own: the crate, the name of the code, and the file of the licence.
@@ -51,11 +51,10 @@ impl Notices {
 }
 
 /// Returns the content of the file `THIRD-PARTY-LICENSES`. Fails for a crate whose licence has no text.
-pub(super) fn of_program(root: &Path, arch: &str) -> Result<String, String> {
+pub(super) fn of_program(root: &Path, crates: &[Value]) -> Result<String, String> {
     let mut notices = Notices::default();
     notices.add("The standard library of Rust (MIT OR Apache-2.0)", &root.join("LICENSE"))?;
-    let crates = crates(root, arch)?;
-    for package in &crates {
+    for package in crates {
         let [name, version, license] = ["name", "version", "license"].map(|key| field(package, key));
         let code = format!("{name} {version} ({license})");
         let sibling = SIBLINGS.iter().find(|(without, _)| *without == name);
@@ -91,31 +90,6 @@ pub(super) fn of_program(root: &Path, arch: &str) -> Result<String, String> {
         all += &format!("\n{rule}\n{}\n{rule}\n\n{text}\n", codes.join("\n"));
     }
     Ok(all)
-}
-
-/// Returns Cargo's description of each crate of others that is linked into the program.
-fn crates(root: &Path, arch: &str) -> Result<Vec<Value>, String> {
-    let cargo = |words: String| {
-        let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
-        text(Command::new(cargo).args(words.split(' ')).current_dir(root))
-    };
-    let target = format!("{arch}-unknown-linux-gnu");
-    let tree = cargo(format!(
-        "tree --locked --package etcd-rs-ctl --edges normal,no-proc-macro --prefix none --target {target}"
-    ))?;
-    let linked: BTreeSet<Vec<&str>> = tree.lines().map(|line| line.split(' ').take(2).collect()).collect();
-    let metadata = cargo(format!("metadata --locked --format-version 1 --filter-platform {target}"))?;
-    let metadata: Value =
-        serde_json::from_str(&metadata).map_err(|error| format!("cargo metadata: {error}"))?;
-    let is_linked = |package: &&Value| {
-        let version = format!("v{}", field(package, "version"));
-        !package["source"].is_null() && linked.contains(&vec![field(package, "name"), &version])
-    };
-    Ok(metadata["packages"].as_array().into_iter().flatten().filter(is_linked).cloned().collect())
-}
-
-fn field<'a>(package: &'a Value, key: &str) -> &'a str {
-    package[key].as_str().unwrap_or_default()
 }
 
 fn directory(package: &Value) -> &Path {

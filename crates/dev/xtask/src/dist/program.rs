@@ -50,6 +50,6 @@ impl Program {
     }
 }
 
-fn is_native(arch: &str) -> bool {
+pub(super) fn is_native(arch: &str) -> bool {
     arch == std::env::consts::ARCH
 }

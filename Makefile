@@ -159,14 +159,19 @@ fuzz: prepare ## Fuzz the decoders: SECONDS=60 each, or TARGETS="a b" alone.
 install: ## Install etcd-rs, etcd-rs-ctl and etcd-rs-utl into $(PREFIX)/bin (PREFIX=/usr/local); under sudo, only copy `make build`.
 	@scripts/install-build "$(DESTDIR)$(or $(PREFIX),/usr/local)/bin"
 
-dist: ## Make a static program and its packages in dist/: tarball, deb, RPM, image; ARCH=arm64 in dist/arm64/.
+STATIC = target/static/$(ARCH:%=%/)etcd-rs
+NAMES_x86_64 = x86_64 x86-64 amd64
+NAMES_aarch64 = aarch64 arm64
+
+# Profile-guided optimisation runs the program, so a cross build goes without.
+dist: ## Make a static program, its tarball, deb, RPM, image and SBOM in dist/; ARCH=amd64 or arm64 in dist/ARCH/.
 	@scripts/prepare dist
-ifeq ($(ARCH),)
-	@$(COMMIT) CARGO="$(CARGO)" scripts/build-profiled target/static/etcd-rs "$(PROFDATA)"
+ifeq ($(filter-out $(NAMES_$(shell uname -m)),$(ARCH)),)
+	@$(COMMIT) CARGO="$(CARGO)" scripts/build-profiled $(STATIC) "$(PROFDATA)"
 else
-	@$(COMMIT) CARGO="$(CARGO)" scripts/build-static target/static/$(ARCH)/etcd-rs "$(ARCH)" --release
+	@$(COMMIT) CARGO="$(CARGO)" scripts/build-static $(STATIC) "$(ARCH)" --release
 endif
-	@$(CARGO) xtask dist target/static/$(ARCH:%=%/)etcd-rs dist/$(ARCH)
+	@$(CARGO) xtask dist $(STATIC) dist/$(ARCH)
 
 clean: ## Remove everything that was built.
 	$(CARGO) clean

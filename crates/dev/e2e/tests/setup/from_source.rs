@@ -139,6 +139,28 @@ fn a_static_build_first_refuses_a_compiler_whose_programs_do_not_start() {
         .refuses("PATH=$PATH:/usr/bin scripts/build-static static", "links no static program that starts");
 }
 
+/// Regression: `ARCH=amd64`, which the manual prescribes, built a slower binary than the one that we measure.
+#[test]
+fn only_a_cross_build_of_the_packages_goes_without_pgo() {
+    let checkout = Checkout::new();
+    fs::remove_file(checkout.path("uname")).unwrap();
+    for (host, arch, build) in [
+        ("x86_64", "", "build-profiled target/static/etcd-rs "),
+        ("x86_64", "amd64", "build-profiled target/static/amd64/etcd-rs "),
+        ("x86_64", "x86_64", "build-profiled target/static/x86_64/etcd-rs "),
+        ("x86_64", "arm64", "build-static target/static/arm64/etcd-rs "),
+        ("aarch64", "arm64", "build-profiled target/static/arm64/etcd-rs "),
+        ("aarch64", "amd64", "build-static target/static/amd64/etcd-rs "),
+    ] {
+        checkout.stub("uname", &format!("echo {host}"));
+        let commands = String::from_utf8(checkout.run(&format!("make -n dist ARCH={arch}")).stdout).unwrap();
+        assert!(
+            commands.contains(build) && commands.contains(&format!(" dist/{arch}\n")),
+            "{host}: {commands}"
+        );
+    }
+}
+
 /// Regression: it advised apt on every distribution.
 #[test]
 fn prepare_prints_the_command_of_the_distribution() {

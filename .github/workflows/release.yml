@@ -1,4 +1,4 @@
-# Attaches the packages of `make dist` to the release of a tag. A new release is a draft; released/README.md has the steps.
+# Attaches the packages and SBOMs of `make dist` to the release of a tag. A new release is a draft; released/README.md has the steps.
 name: release
 
 on:
@@ -12,8 +12,8 @@ jobs:
   dist:
     strategy:
       matrix:
-        # Without ARCH, the build is for the runner's amd64, and uses profile-guided optimisation.
-        arch: ["", arm64]
+        # Only the build for the runner's own amd64 uses profile-guided optimisation.
+        arch: [amd64, arm64]
     runs-on: ubuntu-24.04
     timeout-minutes: 240
     container:
@@ -23,6 +23,9 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
+      - uses: mamba-org/setup-micromamba@v3
+        with:
+          init-shell: none
       - run: git config --global --add safe.directory "$PWD"
       - name: Check that the tag names the version
         run: |
@@ -31,7 +34,7 @@ jobs:
       - run: make dist ARCH=${{ matrix.arch }}
       - uses: actions/upload-artifact@v6
         with:
-          name: dist-${{ matrix.arch || 'amd64' }}
+          name: dist-${{ matrix.arch }}
           path: dist/${{ matrix.arch }}
           if-no-files-found: error
 

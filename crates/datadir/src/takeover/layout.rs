@@ -179,6 +179,12 @@ impl Layout {
         data_dir::private_dir(&dir).map(|()| dir)
     }
 
+    /// Whether an attempt has begun its work and has not swapped. An interrupted attempt counts, too.
+    #[must_use]
+    pub fn has_unswapped_work(&self) -> bool {
+        self.scratch().exists() && !self.member().join(PREPARED).exists()
+    }
+
     /// Deletes the work of all attempts. Returns whether there was any.
     pub fn clear_work(&self) -> bool {
         !matches!(fs::remove_dir_all(self.scratch()), Err(error) if error.kind() == ErrorKind::NotFound)

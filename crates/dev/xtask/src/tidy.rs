@@ -15,7 +15,7 @@ const GROUPS: &[&str] = &["compat", "dev", "support"];
 /// Crates that only some crates may depend on. `[dev-dependencies]` are not restricted.
 const CONFINED: &[(&str, &[&str])] = &[
     // The state machine and the stores know neither raft, nor a clock, nor RocksDB.
-    ("host", &["db", "raftlog", "server", "sim"]),
+    ("host", &["ctl", "db", "raftlog", "server", "sim"]),
     ("raftlog", &["bench", "datadir", "examples", "server", "sim"]),
     ("rocksdb", &["backend", "raftlog"]),
     // An upgrade of an external crate changes few places.

@@ -114,8 +114,7 @@ fn warn_of_losses(command: &UnitCommand, data_dir: &Path, report: &mut Report) {
     }
     // The snapshot, and the restored copy.
     let needed = bytes.saturating_mul(2).saturating_add(WAL_BYTES);
-    let free = rustix::fs::statvfs(data_dir).map(|disk| disk.f_bavail * disk.f_frsize);
-    if let Some(free) = free.ok().filter(|free| *free < needed) {
+    if let Some(free) = host::free_disk_bytes(data_dir).filter(|free| *free < needed) {
         let text = format!("the data's disk has {} free, but the rollback may need {}", si(free), si(needed));
         report.add(Advice, "disk", text, "Free some space, or compact the history.");
     }

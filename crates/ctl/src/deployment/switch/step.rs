@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use datadir::takeover::Store;
+use datadir::takeover::{Layout, Store};
 use serde::{Deserialize, Serialize};
 
 use super::check::Severity::Problem;
@@ -183,7 +183,6 @@ async fn state(unit: &Unit, target: Option<Store>, parsed: &Parsed) -> Outcome<U
         }
         _ => {}
     }
-    let has = |name| data_dir.join(name).exists();
     let log = if main.is_some() { takeover_log(unit) } else { Vec::new() };
     let last = log.last().map_or("", String::as_str);
     // An interrupted conversion leaves its directory, which only the next parent deletes.
@@ -195,7 +194,7 @@ async fn state(unit: &Unit, target: Option<Store>, parsed: &Parsed) -> Outcome<U
         has_our_binary,
         rolls_back: command.takeover_target() == Some(Store::Etcd) || main.is_some_and(|it| it.rolls_back),
         has_etcd_data,
-        is_converting: is_parent && has("member.converting") && !has("member/PREPARED"),
+        is_converting: is_parent && Layout { data_dir, wal_dir: None }.has_unswapped_work(),
         is_held_back: server::takeover::NEEDS_OPERATOR.iter().any(|text| last.contains(text)),
         log,
     })

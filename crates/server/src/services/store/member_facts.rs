@@ -10,6 +10,7 @@ use api::etcdrs::v1::TopRequest;
 use api::etcdrs::v1::standby_status_response::Role;
 use api::etcdserverpb::Member;
 use bytes::Bytes;
+use datadir::takeover::Layout;
 use diagnosis::{ClientRate, CpuTime, DiskSpace, History, Listeners, MemberFacts, Replication, Share};
 use futures_util::future::{join_all, join3};
 use http::Method;
@@ -40,7 +41,7 @@ pub(crate) async fn collect(server: &GrpcServer) -> MemberFacts {
     let (disk, memory) = (member.disk.last(), member.memory.last());
     let last_compaction = member.compactions.times.last.load(Ordering::Relaxed);
     let shared = Arc::clone(member);
-    let previous = config.data_dir.join("member/previous");
+    let previous = Layout { data_dir: config.data_dir.clone(), wal_dir: None }.previous();
     let counting = member.host.blocking(move || {
         let machine = cgroup::machine_memory(&std::fs::read_to_string(cgroup::MEMINFO).unwrap_or_default());
         let lacks_memory_limit = machine.is_some_and(|bytes| memory.budget.has_all_of(bytes));

@@ -46,14 +46,8 @@ pub(super) fn examine(
 
     // The member demands this space for its conversion. A rollback also needs space for etcd's log.
     let needed = server::takeover::data_bytes(&config.data_dir) * 2 + config.disk_reserve_bytes + BASE_BYTES;
-    if let Ok(disk) = rustix::fs::statvfs(&config.data_dir)
-        && disk.f_bavail * disk.f_frsize < needed
-    {
-        let text = format!(
-            "the data's disk has {} free, but the switch needs {}",
-            si(disk.f_bavail * disk.f_frsize),
-            si(needed)
-        );
+    if let Some(free) = host::free_disk_bytes(&config.data_dir).filter(|free| *free < needed) {
+        let text = format!("the data's disk has {} free, but the switch needs {}", si(free), si(needed));
         report.add(Problem, "disk", text, "Free some space, or compact and defragment etcd.");
     }
     let unit_limit =

@@ -114,7 +114,7 @@ impl<W: Write> Opener<W> {
             // Anyone could have written this object, so it must not count as authenticated.
             (true, _) => broken("is not encrypted, so it is read only without a key file"),
             (false, true) => {
-                broken(&format!("is encrypted with the key {id:016x}, and no key file is given"))
+                broken(&format!("is encrypted with the key {id:016x}, and no --key-file is given"))
             }
             (false, false) => {
                 broken(&format!("is encrypted with the key {id:016x}, which the key file lacks"))
@@ -229,7 +229,7 @@ mod tests {
         assert_eq!(open(&keys(&[&new]), "a", &sealed(&both)).unwrap(), b"x");
         let id = format!("{:016x}", both.ids()[0]);
         assert!(error(&keys(&[&old]), &sealed(&both)).contains(&format!("{id}, which the key file lacks")));
-        assert!(error(&Keys::none(), &sealed(&both)).contains("no key file is given"));
+        assert!(error(&Keys::none(), &sealed(&both)).contains("no --key-file is given"));
         assert!(error(&both, &sealed(&Keys::none())).contains("is not encrypted"));
     }
 }

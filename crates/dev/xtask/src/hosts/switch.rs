@@ -199,7 +199,12 @@ impl Site {
                 .try_for_each(|host| host.run("flock /run/etcd-rs-deploy/lock true").map(drop))?;
             self.boot()?;
             self.runs_etcd ^= finishes;
-            self.workstation.utl(&command_line(self.runs_etcd))?;
+            // If all members have their drop-in, they may convert their data while the command examines them.
+            let command = command_line(self.runs_etcd);
+            if let Err(error) = self.workstation.utl(&command) {
+                contains(&error, "converted their data meanwhile")?;
+                self.workstation.utl(&command)?;
+            }
             self.expect_service()?;
         }
         Ok(())

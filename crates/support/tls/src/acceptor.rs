@@ -18,11 +18,13 @@ use tokio_rustls::server::TlsStream;
 use crate::certificate::{Names, Usage};
 use crate::error::{Error, Result};
 use crate::load;
+use crate::open_connections::{OpenConnections, Revocable};
 use crate::origin::{self, System};
 use crate::reload::Reloaded;
-use crate::revocation::{Revocable, Revocations};
+use crate::revocation::Revocations;
 use crate::settings::Settings;
 use crate::suites;
+use crate::trusted::Trusted;
 use crate::validity::Validity;
 use crate::verify::ClientVerifier;
 use crate::words;
@@ -46,8 +48,8 @@ pub enum Side {
 /// Does TLS handshakes on accepted connections.
 #[derive(Debug)]
 pub struct Acceptor {
-    config: Reloaded<Loaded>,
-    revocations: Option<Arc<Revocations>>,
+    config: Arc<Reloaded<Loaded>>,
+    open: Arc<OpenConnections>,
     side: Side,
     limit: Duration,
     /// Whether clients must present a certificate (`--client-cert-auth`).
@@ -65,6 +67,8 @@ struct Loaded {
     /// rustls prefers P-384 whenever both sides support it, and asks for a second hello. So this one lacks it.
     with_fast_groups: Arc<ServerConfig>,
     with_all_groups: Arc<ServerConfig>,
+    /// The CAs of the trusted file, if they verify the other side.
+    trusted: Option<Arc<Trusted>>,
     validities: Vec<Validity>,
 }
 
@@ -87,8 +91,11 @@ impl Acceptor {
         let (limit, verifies) = (settings.handshake_limit, settings.client_cert_auth);
         let revocations = Revocations::new(&settings, Usage::Client)?;
         let list = revocations.clone();
-        let config = Reloaded::new(files(&settings)?, move || load_configs(&settings, list.clone()))?;
-        Ok(Self { config, revocations, side, limit, verifies, rejections: Mutex::default() })
+        let config =
+            Arc::new(Reloaded::new(files(&settings)?, move || load_configs(&settings, list.clone()))?);
+        let loaded = Arc::clone(&config);
+        let open = OpenConnections::new(Usage::Client, revocations, move || loaded.current().trusted.clone());
+        Ok(Self { config, open, side, limit, verifies, rejections: Mutex::default() })
     }
 
     /// The certificates that the next handshake would use. They differ from the files if those are invalid.
@@ -101,7 +108,7 @@ impl Acceptor {
     #[doc(hidden)]
     #[must_use]
     pub fn reload_error(&self) -> Option<String> {
-        self.config.error().or_else(|| self.revocations.as_ref()?.reload_error())
+        self.config.error().or_else(|| self.open.reload_error())
     }
 
     /// How many clients have presented a certificate that was rejected, and the last reason.
@@ -158,12 +165,12 @@ impl Acceptor {
         let whole = async {
             let start = LazyConfigAcceptor::new(server::Acceptor::default(), Revocable::new(stream));
             let start = start.await.map_err(|error| self.reject(&error))?;
-            let config = self.config.current().for_hello(&start.client_hello());
+            let loaded = self.config.current();
+            let config = loaded.for_hello(&start.client_hello());
             let mut stream = start.into_stream(config).await.map_err(|error| self.reject(&error))?;
             self.check_origin(&stream, remote).await?;
-            if let (Some(revocations), (socket, session)) = (&self.revocations, stream.get_mut()) {
-                revocations.watch(socket, session.peer_certificates());
-            }
+            let (socket, session) = stream.get_mut();
+            self.open.watch(socket, session.peer_certificates(), loaded.trusted.clone());
             Ok(stream)
         };
         tokio::time::timeout(self.limit, whole)
@@ -253,9 +260,14 @@ fn files(settings: &Settings) -> Result<Vec<PathBuf>> {
 fn load_configs(settings: &Settings, revocations: Option<Arc<Revocations>>) -> Result<Loaded> {
     let provider = suites::provider(&settings.cipher_suites)?;
     let key = Arc::new(SingleCertAndKey::from(load::certified_key(settings.server_pair()?, &provider)?));
-    let verifier: Arc<dyn ClientCertVerifier> = match settings.verifies_clients() {
-        true => Arc::new(ClientVerifier::new(settings, &provider, revocations)?),
-        false => WebPkiClientVerifier::no_client_auth(),
+    let verifier = settings
+        .verifies_clients()
+        .then(|| ClientVerifier::new(settings, &provider, revocations))
+        .transpose()?;
+    let trusted = settings.trusted_ca_file.as_ref().and(verifier.as_ref()).map(|it| Arc::clone(&it.trusted));
+    let verifier: Arc<dyn ClientCertVerifier> = match verifier {
+        Some(verifier) => Arc::new(verifier),
+        None => WebPkiClientVerifier::no_client_auth(),
     };
     let config = |provider| -> Result<_> {
         let mut config = ServerConfig::builder_with_provider(provider)
@@ -275,6 +287,7 @@ fn load_configs(settings: &Settings, revocations: Option<Arc<Revocations>>) -> R
     Ok(Loaded {
         with_fast_groups: config(Arc::new(fast))?,
         with_all_groups: config(provider)?,
+        trusted,
         validities: Validity::of_files(settings.cert_file.as_deref(), settings.trusted_ca_file.as_deref()),
     })
 }

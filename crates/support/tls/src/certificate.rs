@@ -58,15 +58,19 @@ fn address(bytes: &[u8]) -> Option<IpAddr> {
     }
 }
 
-/// Checks a certificate from the trusted file: it must be valid at this time and for this usage.
-pub(crate) fn check_trusted(der: &CertificateDer<'_>, usage: Usage, now: UnixTime) -> Result<(), Rustls> {
+/// Checks a certificate from the trusted file: it must be valid for this usage, and at this time if there is one.
+pub(crate) fn check_trusted(
+    der: &CertificateDer<'_>,
+    usage: Usage,
+    now: Option<UnixTime>,
+) -> Result<(), Rustls> {
     let certificate = parse(der)?;
-    let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
+    let now = now.map(|now| i64::try_from(now.as_secs()).unwrap_or(i64::MAX));
     let validity = certificate.validity();
-    if now < validity.not_before.timestamp() {
+    if now.is_some_and(|now| now < validity.not_before.timestamp()) {
         return Err(Rustls::InvalidCertificate(CertificateError::NotValidYet));
     }
-    if now > validity.not_after.timestamp() {
+    if now.is_some_and(|now| now > validity.not_after.timestamp()) {
         return Err(Rustls::InvalidCertificate(CertificateError::Expired));
     }
     let fits = match certificate.extended_key_usage() {

@@ -17,10 +17,12 @@ use tokio_rustls::rustls::sign::SingleCertAndKey;
 use crate::certificate::Usage;
 use crate::error::{Error, Result};
 use crate::load;
+use crate::open_connections::{OpenConnections, Revocable};
 use crate::reload::Reloaded;
-use crate::revocation::{Revocable, Revocations};
+use crate::revocation::Revocations;
 use crate::settings::Settings;
 use crate::suites;
+use crate::trusted::Trusted;
 use crate::validity::Validity;
 use crate::verify::{AcceptAnyServer, ServerVerifier};
 use crate::words;
@@ -31,8 +33,8 @@ pub type ClientStream<S> = TlsStream<Revocable<S>>;
 /// Does TLS handshakes on dialed connections, for HTTP/2 or HTTP/1.1.
 #[derive(Debug)]
 pub struct Connector {
-    config: Reloaded<Loaded>,
-    revocations: Option<Arc<Revocations>>,
+    config: Arc<Reloaded<Loaded>>,
+    open: Arc<OpenConnections>,
     server_name: Option<String>,
     limit: Duration,
 }
@@ -43,6 +45,8 @@ struct Loaded {
     config: ClientConfig,
     /// `None` if servers are not verified.
     verifier: Option<ServerVerifier>,
+    /// The CAs of the trusted file, if they verify the other side.
+    trusted: Option<Arc<Trusted>>,
     validities: Vec<Validity>,
 }
 
@@ -84,8 +88,10 @@ impl Connector {
         let revocations =
             if verifies_servers(&settings) { Revocations::new(&settings, Usage::Server)? } else { None };
         let list = revocations.clone();
-        let config = Reloaded::new(files, move || load_config(protocol, &settings, list.clone()))?;
-        Ok(Self { config, revocations, server_name, limit })
+        let config = Arc::new(Reloaded::new(files, move || load_config(protocol, &settings, list.clone()))?);
+        let loaded = Arc::clone(&config);
+        let open = OpenConnections::new(Usage::Server, revocations, move || loaded.current().trusted.clone());
+        Ok(Self { config, open, server_name, limit })
     }
 
     /// The current configuration for a library that does its own handshakes, all with this `host`.
@@ -104,7 +110,7 @@ impl Connector {
     #[doc(hidden)]
     #[must_use]
     pub fn reload_error(&self) -> Option<String> {
-        self.config.error().or_else(|| self.revocations.as_ref()?.reload_error())
+        self.config.error().or_else(|| self.open.reload_error())
     }
 
     /// Does the handshake with a server that was dialed as `host`, after reloading changed files.
@@ -122,14 +128,14 @@ impl Connector {
         let host = host.split_once('%').filter(|(ip, _)| ip.contains(':')).map_or(host, |(ip, _)| ip);
         // rustls cannot send a name such as `etcd.1` to the server. For an address it sends no name.
         let name = ServerName::try_from(host.to_owned()).unwrap_or_else(|_| Ipv4Addr::UNSPECIFIED.into());
-        let connector = TlsConnector::from(Arc::new(self.config.current().for_host(host)));
+        let loaded = self.config.current();
+        let connector = TlsConnector::from(Arc::new(loaded.for_host(host)));
         let mut stream = tokio::time::timeout(self.limit, connector.connect(name, Revocable::new(stream)))
             .await
             .map_err(|_| io::Error::new(io::ErrorKind::TimedOut, "tls: handshake timed out"))?
             .map_err(|error| io::Error::new(error.kind(), words::of(&error)))?;
-        if let (Some(revocations), (socket, session)) = (&self.revocations, stream.get_mut()) {
-            revocations.watch(socket, session.peer_certificates());
-        }
+        let (socket, session) = stream.get_mut();
+        self.open.watch(socket, session.peer_certificates(), loaded.trusted.clone());
         Ok(stream)
     }
 }
@@ -167,6 +173,7 @@ fn load_config(
     config.resumption = Resumption::disabled();
     Ok(Loaded {
         config,
+        trusted: settings.trusted_ca_file.as_ref().and(verifier.as_ref()).map(|it| Arc::clone(&it.trusted)),
         verifier,
         validities: Validity::of_files(settings.client_cert_file.as_deref(), None),
     })

@@ -3,7 +3,7 @@
 //! [`Settings`] cover etcd's TLS flags. An [`Acceptor`] does the server side of handshakes, a [`Connector`]
 //! the client side; a member uses both for its peers. Before each handshake the files are checked for changes
 //! and reloaded if necessary. So certificates, keys, trusted CAs and revocation lists can be replaced without
-//! a restart. An open connection ends only if its certificate is revoked.
+//! a restart. An open connection ends only if its certificate is revoked, or its CA has left the trusted file.
 //!
 //! ```no_run
 //! # async fn run(listener: tokio::net::TcpListener) -> Result<(), Box<dyn std::error::Error>> {
@@ -53,6 +53,7 @@ mod key_text;
 mod load;
 #[cfg(feature = "p521")]
 mod nist_p521;
+mod open_connections;
 #[cfg(feature = "server")]
 mod origin;
 mod reload;
@@ -75,7 +76,7 @@ pub use crate::error::{Error, Result, is_key_text};
 pub use crate::host::is_wrong_host;
 #[doc(hidden)]
 pub use crate::key_text::key_text;
-pub use crate::revocation::Revocable;
+pub use crate::open_connections::Revocable;
 #[cfg(feature = "server")]
 pub use crate::self_signed::self_signed;
 pub use crate::settings::{Settings, Version};

@@ -1,5 +1,6 @@
 //! Handshakes between both sides over an in-memory pipe, with certificates created by the test.
 
+mod removed_ca;
 mod secrets;
 mod trust;
 

@@ -68,8 +68,33 @@ impl Trusted {
         usage: Usage,
         now: UnixTime,
     ) -> Result<(), Rustls> {
+        self.verify_at(certificate, others, usage, now, Some(now))
+    }
+
+    /// Whether this has each certificate of the other.
+    pub(crate) fn includes(&self, other: &Self) -> bool {
+        other.certificates.iter().all(|certificate| self.certificates.contains(certificate))
+    }
+
+    /// Whether the chain of a connection that was `opened` earlier leads to one of these certificates. Their own dates do
+    /// not count, because a renewed CA begins after that handshake.
+    pub(crate) fn still_trusts(&self, chain: &[CertificateDer<'_>], usage: Usage, opened: UnixTime) -> bool {
+        chain
+            .split_first()
+            .is_some_and(|(own, others)| self.verify_at(own, others, usage, opened, None).is_ok())
+    }
+
+    /// The presented certificates must be valid at `now`, and the trusted one at `trusted_at`.
+    fn verify_at(
+        &self,
+        certificate: &CertificateDer<'_>,
+        others: &[CertificateDer<'_>],
+        usage: Usage,
+        now: UnixTime,
+        trusted_at: Option<UnixTime>,
+    ) -> Result<(), Rustls> {
         if self.certificates.contains(certificate) {
-            return check_trusted(certificate, usage, now);
+            return check_trusted(certificate, usage, trusted_at);
         }
         let presented: Vec<_> =
             iter::once(Compatible::of(certificate)).chain(others.iter().map(Compatible::of_issuer)).collect();
@@ -78,7 +103,7 @@ impl Trusted {
         let algorithms: Vec<AsSigned<'_>> = self.algorithms.all.iter().map(as_signed).collect();
         let algorithms: Vec<&dyn SignatureVerificationAlgorithm> =
             algorithms.iter().map(|algorithm| algorithm as &dyn SignatureVerificationAlgorithm).collect();
-        let check_issuers = |path: &VerifiedPath<'_>| self.check_issuers(path, usage, now);
+        let check_issuers = |path: &VerifiedPath<'_>| self.check_issuers(path, usage, trusted_at);
         let refusal = |error| refusal(error, &presented);
         let parsed = EndEntityCert::try_from(&presented[0].der).map_err(refusal)?;
         let roots = &self.roots.roots;
@@ -92,7 +117,7 @@ impl Trusted {
         &self,
         path: &VerifiedPath<'_>,
         usage: Usage,
-        now: UnixTime,
+        now: Option<UnixTime>,
     ) -> Result<(), webpki::Error> {
         let between: Vec<CertificateDer<'_>> = path.intermediate_certificates().map(Cert::der).collect();
         let is_root = |certificate: &CertificateDer<'_>| {

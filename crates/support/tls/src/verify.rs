@@ -90,7 +90,7 @@ impl Rules {
 /// Verifies the certificates of clients.
 #[derive(Debug)]
 pub(crate) struct ClientVerifier {
-    trusted: Trusted,
+    pub(crate) trusted: Arc<Trusted>,
     hints: Vec<DistinguishedName>,
     rules: Rules,
 }
@@ -102,7 +102,11 @@ impl ClientVerifier {
         revocations: Option<Arc<Revocations>>,
     ) -> Result<Self> {
         let trusted = Trusted::read(settings.trusted_ca_file.as_deref(), provider)?;
-        Ok(Self { hints: trusted.names(), trusted, rules: Rules::new(settings, revocations) })
+        Ok(Self {
+            hints: trusted.names(),
+            trusted: Arc::new(trusted),
+            rules: Rules::new(settings, revocations),
+        })
     }
 }
 
@@ -148,7 +152,7 @@ impl ClientCertVerifier for ClientVerifier {
 /// Verifies the certificates of servers.
 #[derive(Debug)]
 pub(crate) struct ServerVerifier {
-    trusted: Arc<Trusted>,
+    pub(crate) trusted: Arc<Trusted>,
     rules: Arc<Rules>,
     /// The host that was dialed. The name that rustls passes cannot hold every host that Go accepts.
     host: String,

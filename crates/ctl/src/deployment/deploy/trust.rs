@@ -1,4 +1,4 @@
-//! CA files with which members would reject each other or their clients. Open connections hide that until a restart.
+//! CA files with which members would reject each other or their clients. Open connections hide that at first.
 
 use super::host_plan::HostPlan;
 use crate::deployment::hosts::{BACKUP, ClusterHost, ETC, MEMBER, Service};
@@ -55,7 +55,7 @@ fn named_file(plan: &HostPlan<'_>, service: Service, variable: &str) -> Option<P
 }
 
 /// Fails if a member that trusts another one now would not during or after the rollout. Their open connections would hide
-/// that until the next restart.
+/// that until all hosts have the files.
 pub(super) fn check_rollout(hosts: &[ClusterHost], plans: &[HostPlan<'_>]) -> Outcome {
     // The installed file, and the one that replaces it.
     let versions = |host: &ClusterHost, file: &str| {

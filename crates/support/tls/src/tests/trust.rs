@@ -23,26 +23,26 @@ const VERSION_1: &str = include_str!("version1.pem");
 const UNKNOWN: &str = "tls: failed to verify certificate: x509: certificate signed by unknown authority";
 
 /// A certificate and its key.
-type Party = CertifiedIssuer<'static, KeyPair>;
+pub(super) type Party = CertifiedIssuer<'static, KeyPair>;
 
-type Edit = fn(&mut CertificateParams);
+pub(super) type Edit = fn(&mut CertificateParams);
 
-fn params(name: &str, edit: Edit) -> CertificateParams {
+pub(super) fn params(name: &str, edit: Edit) -> CertificateParams {
     let mut params = CertificateParams::default();
     params.distinguished_name.push(DnType::CommonName, name);
     edit(&mut params);
     params
 }
 
-fn ca(params: &mut CertificateParams) {
+pub(super) fn ca(params: &mut CertificateParams) {
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
 }
 
-fn authority(edit: Edit) -> Party {
+pub(super) fn authority(edit: Edit) -> Party {
     Party::self_signed(params("root", edit), KeyPair::generate().unwrap()).unwrap()
 }
 
-fn issued(by: &Party, name: &str, edit: Edit) -> Party {
+pub(super) fn issued(by: &Party, name: &str, edit: Edit) -> Party {
     Party::signed_by(params(name, edit), KeyPair::generate().unwrap(), by).unwrap()
 }
 

@@ -196,6 +196,9 @@ async fn the_ca_can_be_replaced_without_downtime() {
     }
     b.restart().await;
     replicate([&b, &c, &a], &client, "through").await;
+    // Regression: `a` kept the connections for which `c` had shown its old certificate.
+    eventually("their end", async || a.lines("whose CA is no longer trusted").pop()).await;
+    replicate([&a, &b, &c], &client, "reconnected").await;
 
     for member in [&a, &b, &c] {
         let refused = member.lines(NOT_TRUSTED);

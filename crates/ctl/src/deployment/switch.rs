@@ -25,6 +25,7 @@ use datadir::takeover::Store;
 use self::check::Severity;
 use self::member_host::{MemberHost, on_each};
 use self::step::{Step, UnitState};
+use self::unit::Unit;
 use super::hosts::{self, DRY_RUN, Host, LOCAL, Waits, confirm, report};
 use super::init::quoted;
 use crate::command::{Action, Command, Invocation};
@@ -102,6 +103,11 @@ async fn run(invocation: Invocation, target: Store) -> Outcome {
     let parsed = &invocation.parsed;
     let words: Vec<String> =
         parsed.positionals.iter().map(|it| String::from_utf8_lossy(it).into_owned()).collect();
+    if let (Some(unit::REFRESH_STEP), [name]) = (parsed.get("step"), &words[..]) {
+        return Unit::read(name)
+            .ok_or_else(|| Failure::error(format!("systemd has no unit {name}")))?
+            .refresh();
+    }
     if let Some(step) = parsed.get("step") {
         return Box::pin(step::run(step, words.first().map(String::as_str), target, parsed)).await;
     }

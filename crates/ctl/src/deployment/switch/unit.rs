@@ -1,8 +1,12 @@
 //! etcd's unit on this host. A switch keeps that unit, with its user, its sandbox and its settings, and adds a drop-in.
+//!
+//! systemd cannot replace only the binary of a command, so the drop-in has a copy of the unit's command. A unit of ours
+//! refreshes that copy before each start. It is no `ExecStartPre`, which would run as root with variables that etcd's user
+//! may control. The member also starts if the refresh fails.
 
 use std::fs;
-use std::io::{ErrorKind, Write as _};
-use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
+use std::io::{self, ErrorKind, Write as _};
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, symlink};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -12,6 +16,7 @@ use datadir::takeover::Store;
 use super::check::MemberProcess;
 use super::unit_command::{UnitCommand, UnitContext, split};
 use super::unit_text::UnitText;
+use crate::command::say;
 use crate::deployment::init::failed;
 use crate::failure::{Failure, Outcome};
 
@@ -20,7 +25,11 @@ const UNITS: &str = "/etc/systemd/system";
 pub(super) const DROP_IN: &str = "zz-etcd-rs.conf";
 /// Keeps the operator's edits of that drop-in for etcd.
 pub(super) const FLAGS_DROP_IN: &str = "zz-etcd-flags.conf";
-const HEADER: &str = "# The binary of etcd-rs runs in place of etcd's. This command overrides that of the unit, so change flags here.\n\
+/// Runs [`Unit::refresh`] before each start of etcd's unit.
+const REFRESH_UNIT: &str = "etcd-rs-refresh.service";
+/// Installed units pass this `--step`, so later releases must accept it.
+pub(super) const REFRESH_STEP: &str = "refresh";
+const HEADER: &str = "# The binary of etcd-rs runs in place of etcd's. Each start copies the unit's command here, until you edit this copy.\n\
                       # etcd cannot read the data, so go back with `etcd-rs-utl switch-to-etcd` instead of removing this file.";
 /// It outlasts the time from one member's return to the restart of the next.
 const DELAY: &str = "5s";
@@ -173,6 +182,72 @@ impl Unit {
         Ok(Some(text))
     }
 
+    /// The text of [`DROP_IN`] with the unit's present command. `None` if it has that command, or one of the operator.
+    ///
+    /// # Errors
+    /// The result would not run our binary with the unit's flags.
+    fn refreshed(&self) -> Result<Option<String>, String> {
+        let Some(ours) = self.text.drop_in(DROP_IN) else { return Ok(None) };
+        let [copy, own] =
+            [UnitText::parse(ours), self.text.clone().without(DROP_IN)].map(|text| self.command_with(&text));
+        let (line, old_seal) = (own.line.replacen(&own.binary, &copy.binary, 1), seal(&copy.line));
+        if line == copy.line || ours.lines().all(|it| it != old_seal) {
+            return Ok(None);
+        }
+        let [old, new] = [&copy.line, &line].map(|line| format!("\nExecStart={line}"));
+        let text = ours.replacen(&old_seal, &seal(&line), 1).replacen(&old, &new, 1);
+        let next = self.command_with(&self.text.clone().with(DROP_IN, DROP_IN.to_owned(), text.clone()));
+        match !own.binary.is_empty() && next.is_etcd_rs() && next.line == line {
+            true => Ok(Some(text)),
+            false => Err(format!("{DROP_IN} cannot replace the binary of the command in {}", own.file)),
+        }
+    }
+
+    /// Lets an edit of the unit's own command count at the next start.
+    pub(super) fn refresh(&self) -> Outcome {
+        let Some(text) = self.refreshed().map_err(Failure::error)? else { return Ok(()) };
+        self.write(DROP_IN, &text)?;
+        reload()?;
+        say(format!("{DROP_IN} now has the changed command of {}", self.name))
+    }
+
+    /// [`REFRESH_UNIT`], and the link by which this unit wants it.
+    fn refresh_paths(&self) -> [PathBuf; 2] {
+        let units = Path::new(UNITS);
+        [units.join(REFRESH_UNIT), units.join(format!("{}.wants", self.name)).join(REFRESH_UNIT)]
+    }
+
+    fn add_refresh(&self) -> Outcome {
+        let utl = std::env::current_exe()?.with_file_name("etcd-rs-utl");
+        let text = format!(
+            "[Unit]\nDescription=Copy the command of {name} into {DROP_IN}\nBefore={name}\nConditionPathExists={}\n\n\
+             [Service]\nType=oneshot\nExecStart={} switch-from-etcd --step={REFRESH_STEP} -- {}\nTimeoutStartSec=30\n\
+             # The start after a series of failed ones needs this unit most.\nStartLimitInterval=0",
+            self.path(DROP_IN).display(),
+            utl.display(),
+            self.name.replace('\\', "\\\\"),
+            name = self.name,
+        );
+        let [file, link] = self.refresh_paths();
+        write_file(&file, &text, 0o644)?;
+        let add_link = || {
+            create_parent(&link)?;
+            match symlink(&file, &link) {
+                Err(error) if error.kind() == ErrorKind::AlreadyExists => Ok(()),
+                created => created.and_then(|()| durable::sync_name(&link)),
+            }
+        };
+        add_link().map_err(failed(&link))
+    }
+
+    fn remove_refresh(&self) -> Outcome {
+        let [file, link] = self.refresh_paths();
+        remove_file(&link)?;
+        // The site may have links there, too.
+        drop(fs::remove_dir(link.with_file_name("")));
+        remove_file(&file)
+    }
+
     /// The text of [`FLAGS_DROP_IN`], if the operator has edited [`DROP_IN`]. Otherwise the unit's own command counts again.
     pub(super) fn kept_flags(&self) -> Option<String> {
         let ours = self.text.drop_in(DROP_IN)?;
@@ -202,34 +277,23 @@ impl Unit {
     }
 
     pub(super) fn write(&self, drop_in: &str, text: &str) -> Outcome {
-        let path = self.path(drop_in);
-        let write = || {
-            let (dir, part) = (path.with_file_name(""), path.with_extension("part"));
-            if !dir.exists() {
-                durable::create_dirs(&dir, 0o755)?;
-                fs::set_permissions(&dir, fs::Permissions::from_mode(0o755))?;
-            }
-            let mut file = fs::File::create(&part)?;
-            // The flags may have a secret, which the operator has protected in the file that has them now.
-            let source =
-                fs::metadata(self.command().file).map_or(0o644, |it| it.permissions().mode() & 0o666);
-            file.set_permissions(fs::Permissions::from_mode(source))?;
-            writeln!(file, "{text}")?;
-            durable::publish(&file, &part, &path)
-        };
-        write().map_err(failed(&path))
+        // The flags may have a secret, which the operator has protected in the file that has them now.
+        let [now, own] = [self.command(), self.etcd_command()]
+            .map(|command| fs::metadata(command.file).map_or(0o644, |it| it.permissions().mode() & 0o666));
+        write_file(&self.path(drop_in), text, now & own)
     }
 
     pub(super) fn remove(&self, drop_in: &str) -> Outcome {
-        let path = self.path(drop_in);
-        match fs::remove_file(&path) {
-            Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
-            removed => removed.and_then(|()| durable::sync_name(&path)).map_err(failed(&path)),
-        }
+        remove_file(&self.path(drop_in))
     }
 
-    /// Returns when the old process has ended. The new one may need the other members to become ready.
+    /// Applies a change of [`DROP_IN`], with which [`REFRESH_UNIT`] comes and goes. Returns when the old process has ended.
+    /// The new one may need the other members to become ready.
     pub(super) fn restart(&self) -> Outcome {
+        match self.path(DROP_IN).exists() {
+            true => self.add_refresh()?,
+            false => self.remove_refresh()?,
+        }
         reload()?;
         drop(systemctl(&["reset-failed", "--", &self.name]));
         let is_running = self.main_process().is_some();
@@ -257,6 +321,34 @@ impl Unit {
 pub(super) struct MainProcess {
     pub(super) is_ours: bool,
     pub(super) rolls_back: bool,
+}
+
+fn create_parent(path: &Path) -> io::Result<()> {
+    let dir = path.with_file_name("");
+    if !dir.exists() {
+        durable::create_dirs(&dir, 0o755)?;
+        fs::set_permissions(&dir, fs::Permissions::from_mode(0o755))?;
+    }
+    Ok(())
+}
+
+fn write_file(path: &Path, text: &str, mode: u32) -> Outcome {
+    let write = || {
+        create_parent(path)?;
+        let part = path.with_extension("part");
+        let mut file = fs::File::create(&part)?;
+        file.set_permissions(fs::Permissions::from_mode(mode))?;
+        writeln!(file, "{text}")?;
+        durable::publish(&file, &part, path)
+    };
+    write().map_err(failed(path))
+}
+
+fn remove_file(path: &Path) -> Outcome {
+    match fs::remove_file(path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+        removed => removed.and_then(|()| durable::sync_name(path)).map_err(failed(path)),
+    }
 }
 
 /// This comment tells an edit of the drop-in's command from an edit of the unit's.
@@ -332,6 +424,35 @@ mod tests {
         let first_flag = |drop_in: &str| unit(&edited, &[(DROP_IN, drop_in)]).etcd_command().args.remove(0);
         assert_eq!(first_flag(&text), "--cert-file=c");
         assert_eq!(first_flag(&text.replace("--name", "--ours --name")), "--ours");
+    }
+
+    /// Regression: the drop-in hid a flag that the site had added to the unit, such as `--client-cert-auth`.
+    #[test]
+    fn a_refresh_copies_each_edit_of_the_command_and_keeps_the_other_lines() {
+        let mut text = selected(&unit(OWN, &[]), Store::EtcdRs) + "\nLimitNOFILE=9";
+        for own in
+            [OWN.replace("--name", "--client-cert-auth --name"), OWN.replace("-/opt/etcd", "/etcd-v3.7.5")]
+        {
+            text = unit(&own, &[(DROP_IN, &text)]).refreshed().unwrap().unwrap();
+            let refreshed = unit(&own, &[(DROP_IN, &text)]);
+            let command = refreshed.command();
+            assert_eq!(command.args, unit(&own, &[]).command().args);
+            assert!(command.is_etcd_rs() && command.takeover_target() == Some(Store::EtcdRs), "{text}");
+            assert!(text.ends_with("\nLimitNOFILE=9"), "{text}");
+            assert_eq!(refreshed.refreshed(), Ok(None));
+        }
+    }
+
+    #[test]
+    fn a_refresh_keeps_a_command_of_the_operator_and_never_selects_another_binary() {
+        let text = selected(&unit(OWN, &[]), Store::EtcdRs);
+        let refreshed = |own: &str, drop_in: &str| unit(own, &[(DROP_IN, drop_in)]).refreshed();
+        assert_eq!(refreshed(&format!("{OWN}Restart=always"), &text), Ok(None));
+        assert_eq!(refreshed(&OWN.replace("--name", "--site --name"), &format!("{text} --ours")), Ok(None));
+        assert_eq!(unit(OWN, &[]).refreshed(), Ok(None));
+        for own in ["ExecStart=/opt/start.sh --token=MARKER", ""] {
+            assert!(!refreshed(own, &text).unwrap_err().contains("MARKER"));
+        }
     }
 
     #[test]

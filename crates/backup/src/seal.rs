@@ -113,9 +113,10 @@ impl<W: Write> Opener<W> {
         let key = keys.find(id).ok_or_else(|| match (id == Key::NONE.id(), keys.first() == Key::NONE) {
             // Anyone could have written this object, so it must not count as authenticated.
             (true, _) => broken("is not encrypted, so it is read only without a key file"),
-            (false, true) => {
-                broken(&format!("is encrypted with the key {id:016x}, and no --key-file is given"))
-            }
+            (false, true) => broken(&format!(
+                "is encrypted with the key {id:016x}, and neither a command's --key-file nor a member's \
+                 --backup-key-file is given"
+            )),
             (false, false) => {
                 broken(&format!("is encrypted with the key {id:016x}, which the key file lacks"))
             }
@@ -229,7 +230,7 @@ mod tests {
         assert_eq!(open(&keys(&[&new]), "a", &sealed(&both)).unwrap(), b"x");
         let id = format!("{:016x}", both.ids()[0]);
         assert!(error(&keys(&[&old]), &sealed(&both)).contains(&format!("{id}, which the key file lacks")));
-        assert!(error(&Keys::none(), &sealed(&both)).contains("no --key-file is given"));
+        assert!(error(&Keys::none(), &sealed(&both)).contains("a command's --key-file"));
         assert!(error(&both, &sealed(&Keys::none())).contains("is not encrypted"));
     }
 }

@@ -31,7 +31,10 @@ fn keys_are_rotated_and_a_wrong_key_is_named() {
             "{id}, which the key file lacks; the last point before it that can be restored is revision {revision} "
         );
         backup.refuses("export store --key-file old wrong.db", &last);
-        backup.refuses("export store wrong.db", "no --key-file is given; no point before it can be restored");
+        backup.refuses(
+            "export store wrong.db",
+            "--key-file nor a member's --backup-key-file is given; no point before it can be restored",
+        );
         backup.refuses("verify store --key-file old", "the backup has ");
         assert!(backup.ask("verify store").err.starts_with("Error: the backup has "));
         let mut files: Vec<_> =

@@ -234,6 +234,13 @@ impl Reader {
         self.current.load().message_in_memory(revision)
     }
 
+    /// Like [`record`](Self::record), but only looks into the value cache.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn cached_record(&self, revision: Revision) -> Option<Bytes> {
+        self.current.load().values.find(revision)
+    }
+
     /// Like [`record`](Self::record) for each change. The backend may read them in parallel.
     #[doc(hidden)]
     pub fn records(&self, revisions: &[Revision]) -> Result<Vec<Option<Bytes>>> {

@@ -197,8 +197,15 @@ impl<'a> Batch<'a> {
         reader: &Reader,
         is_wanted: impl Fn() -> bool,
     ) -> mvcc::Result<PreviousValues> {
-        let (mut values, events) = (PreviousValues::new(), Vec::from_iter(events));
-        for events in events.chunks(PARALLEL_VALUES).take_while(|_| is_wanted()) {
+        let (mut values, mut cold) = (PreviousValues::new(), Vec::new());
+        for event in events {
+            let Some(previous) = self.previous(event, reader) else { continue };
+            match reader.cached_record(previous) {
+                Some(value) => drop(values.insert(previous, Some(value))),
+                None => cold.push(event),
+            }
+        }
+        for events in cold.chunks(PARALLEL_VALUES).take_while(|_| is_wanted()) {
             let needed = Vec::from_iter(events.iter().filter_map(|event| self.previous(*event, reader)));
             values.extend(needed.iter().copied().zip(reader.records(&needed)?));
         }

@@ -13,6 +13,9 @@ use super::pieces::PIECE_BYTES;
 use super::{Failure, Framed, PREFIX_BYTES, SEND_BYTES, frame};
 use crate::admission::Share;
 
+/// Smaller pairs are cut at once, because each has an allocation that the share does not count.
+const SMALL_PAIR_BYTES: usize = 1024;
+
 /// A framed message, of which all but the pairs is known.
 pub(crate) struct PairCutter {
     /// The number of the field of the pairs.
@@ -81,7 +84,10 @@ impl PairCutter {
     }
 
     /// The pieces of a response whose pairs are in memory. They hold the share.
-    pub(crate) fn cut(mut self, pairs: Vec<Bytes>, share: Share) -> impl Stream<Item = Framed> {
+    pub(crate) fn cut(mut self, mut pairs: Vec<Bytes>, share: Share) -> impl Stream<Item = Framed> {
+        if self.length < pairs.len() * SMALL_PAIR_BYTES {
+            std::mem::take(&mut pairs).into_iter().for_each(|pair| self.push(&pair));
+        }
         let (mut pairs, share) = (pairs.into_iter(), share.shrink(self.length));
         stream::iter((0..(PREFIX_BYTES + self.length).div_ceil(PIECE_BYTES)).map(move |_| {
             let _held = &share;
@@ -140,6 +146,17 @@ mod tests {
                 let whole = encode::frame(&Range { header, kvs, more: false, count }).unwrap();
                 assert!(pieces.iter().eq(whole.chunks(PIECE_BYTES)), "{lengths:?}");
             }
+        }
+    }
+
+    /// Regression: stalled responses with many keys took twice the memory of their shares.
+    #[test]
+    fn only_large_pairs_are_kept_until_they_are_sent() {
+        for (length, is_kept) in [(12, false), (8000, true)] {
+            let pair = Bytes::from(vec![1; length]);
+            let cutter = PairCutter::new(&[], (2, [length; 100].into_iter()), Vec::new()).unwrap();
+            let _pieces = cutter.cut(vec![pair.clone(); 100], Share::default());
+            assert_eq!(!pair.is_unique(), is_kept);
         }
     }
 

@@ -44,17 +44,12 @@ pub(super) enum Handler {
     /// One request, one response.
     Unary(for<'a> fn(&'a Arc<GrpcServer>, &'a Caller, Bytes) -> BoxFuture<'a, Framed>),
     /// A unary method that may send its key-value pairs without encoding the whole response, if the last argument allows it.
-    Pairs(
-        for<'a> fn(
-            &'a Arc<GrpcServer>,
-            &'a Caller,
-            Bytes,
-            bool,
-        ) -> BoxFuture<'a, Result<GrpcResponse, Failure>>,
-    ),
+    Pairs(for<'a> fn(&'a Arc<GrpcServer>, &'a Caller, Bytes, bool) -> BoxFuture<'a, Answered>),
     /// A stream of requests and responses.
     Stream(for<'a> fn(&'a Arc<GrpcServer>, &'a Caller, &'a mut Messages<'_>) -> BoxFuture<'a, Opened>),
 }
+
+type Answered = Result<GrpcResponse, Failure>;
 
 /// The response stream of a call, or the reason why it failed.
 pub(super) type Opened = Result<Box<dyn Frames>, Failure>;

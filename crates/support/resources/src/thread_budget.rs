@@ -14,8 +14,8 @@ const CORES_MAX: usize = 16;
 const BYTES_PER_CORE: usize = 64 << 20;
 /// A runtime worker, four readers, and half a thread each for passwords and RocksDB.
 const THREADS_PER_CORE: usize = 6;
-/// The threads outside the blocking pool whose number is fixed: 22 for the member's workers and RocksDB, and 8 each
-/// that read for watchers.
+/// The threads outside the blocking pool whose number is fixed: 22 for the member's workers and RocksDB, 8 that read
+/// for watchers, and 8 that read their previous values in parallel.
 const FIXED_THREADS: usize = 38;
 /// The threads of the blocking pool that no range and no snapshot takes. They read the Raft log, among other work.
 const SPARE_THREADS: usize = 12;

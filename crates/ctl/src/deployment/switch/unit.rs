@@ -123,7 +123,7 @@ impl Unit {
         })
     }
 
-    /// The command of the next start.
+    /// The command of the next start, unless a [refresh](Self::refresh) changes it.
     pub(super) fn command(&self) -> UnitCommand {
         self.command_with(&self.text)
     }

@@ -134,6 +134,8 @@ pub(crate) enum LoadName {
     Rates,
     /// The time from `kill -9` of the leader of three members until the next successful put.
     Failover,
+    /// The time without writes while three members take over 100 MB from etcd.
+    Takeover,
     /// The time without writes under faults that last: slow disks, silent hosts, one-way links, no DNS.
     Faults,
     /// A grid of tight disks and memory, cut links, restarts and moves, with sweeps of costs and of calls under faults.

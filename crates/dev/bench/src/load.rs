@@ -18,6 +18,7 @@ pub(crate) mod memory;
 pub(crate) mod rates;
 pub(crate) mod safeguards;
 pub(crate) mod snapshot;
+pub(crate) mod takeover;
 pub(crate) mod watch;
 pub(crate) mod width;
 

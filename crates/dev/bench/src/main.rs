@@ -96,6 +96,11 @@ async fn bench(flags: &Flags) -> Result<()> {
         return Ok(fs::remove_dir_all(&flags.data)?);
     }
     let products = products(flags)?;
+    if flags.only.contains(&LoadName::Takeover) || flags.only.is_empty() && flags.alone.is_none() {
+        let table = load::takeover::measure(flags, &products).await?;
+        println!("{table}");
+        fs::write(flags.out.join("takeover.md"), table)?;
+    }
     let mut verdict = Ok(());
     if flags.wants(LoadName::Safeguards) {
         verdict = load::safeguards::all(flags, &products).await;
@@ -107,7 +112,8 @@ async fn bench(flags: &Flags) -> Result<()> {
         verdict = verdict.and(load::width::all(flags, &products).await);
     }
     let has_own_table = |load: &LoadName| {
-        is_library(load) || matches!(load, LoadName::Safeguards | LoadName::Large | LoadName::Width)
+        is_library(load)
+            || matches!(load, LoadName::Takeover | LoadName::Safeguards | LoadName::Large | LoadName::Width)
     };
     if !flags.only.is_empty() && flags.only.iter().all(has_own_table) {
         fs::remove_dir_all(&flags.data)?;
@@ -244,6 +250,7 @@ async fn measure(
         Fairness => load::fairness::all(bench).await,
         LoadName::Embedded
         | LoadName::Replicas
+        | LoadName::Takeover
         | LoadName::Safeguards
         | LoadName::Large
         | LoadName::Width => {

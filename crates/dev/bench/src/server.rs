@@ -76,6 +76,7 @@ pub(crate) struct Server {
     members: Vec<Member>,
     /// Further flags for each member.
     flags: Vec<String>,
+    variables: Vec<(&'static str, String)>,
     /// The delays of syncs and links, if the members have any.
     conditions: Option<Conditions>,
     /// The token that the loads send; `None` without authentication.
@@ -155,8 +156,15 @@ impl Server {
                 Ok(member)
             })
             .collect::<Result<_>>()?;
-        let mut server =
-            Self { product: product.clone(), directory, members, flags, conditions, token: None };
+        let mut server = Self {
+            product: product.clone(),
+            directory,
+            members,
+            flags,
+            variables: Vec::new(),
+            conditions,
+            token: None,
+        };
         server.spawn()?;
         server.healthy().await?;
         Ok(server)
@@ -268,6 +276,11 @@ impl Server {
         self.directory.join(&self.members[0].name)
     }
 
+    /// The data directories of all members.
+    pub(crate) fn data_dirs(&self) -> impl Iterator<Item = PathBuf> {
+        self.members.iter().map(|member| self.directory.join(&member.name))
+    }
+
     /// The program of the product.
     pub(crate) fn program(&self) -> &Path {
         &self.product.program
@@ -286,16 +299,21 @@ impl Server {
     /// Sends a signal to all members and waits until they have exited.
     pub(crate) async fn stop(&mut self, signal: &str) -> Result<()> {
         for member in &mut self.members {
-            let Some(child) = &mut member.child else { continue };
-            let pid = child.id().to_string();
-            let sent = Command::new("kill").args(["-s", signal, &pid]).status().context("run kill")?;
-            ensure!(sent.success(), "kill -s {signal} {pid} failed");
-            let started = now();
-            while child.try_wait()?.is_none() {
-                ensure!(started.elapsed() < SERVER_TIMEOUT, "{} does not stop", self.product.name);
-                tokio::time::sleep(POLL).await;
-            }
-            member.child = None;
+            member.stop(signal).await?;
+        }
+        Ok(())
+    }
+
+    /// Restarts one member after the other as another product, with these variables.
+    pub(crate) async fn replace(
+        &mut self,
+        product: &Product,
+        variables: Vec<(&'static str, String)>,
+    ) -> Result<()> {
+        (self.product, self.variables) = (product.clone(), variables);
+        for index in 0..self.members.len() {
+            self.members[index].stop("TERM").await?;
+            self.start_again().await?;
         }
         Ok(())
     }
@@ -304,7 +322,7 @@ impl Server {
         let cluster: Vec<String> = self.members.iter().map(Member::cluster_entry).collect();
         for member in self.members.iter_mut().filter(|member| member.child.is_none()) {
             let mut command = member.command(&self.product, &self.directory, &cluster.join(","))?;
-            command.args(&self.flags);
+            command.args(&self.flags).envs(self.variables.iter().cloned());
             let child = match &self.conditions {
                 Some(conditions) => conditions::with_slow_syncs(&conditions.sync, || command.spawn()),
                 None => command.spawn(),
@@ -371,6 +389,20 @@ impl Member {
         let ports = vec![ReservedPort::new()?, ReservedPort::new()?];
         let (name, client, peer) = (name.to_owned(), ports[0].address, ports[1].address);
         Ok(Self { name, client, peer, advertised: peer, health: client, tls: None, child: None, ports })
+    }
+
+    async fn stop(&mut self, signal: &str) -> Result<()> {
+        let Some(child) = &mut self.child else { return Ok(()) };
+        let pid = child.id().to_string();
+        let sent = Command::new("kill").args(["-s", signal, &pid]).status().context("run kill")?;
+        ensure!(sent.success(), "kill -s {signal} {pid} failed");
+        let started = now();
+        while child.try_wait()?.is_none() {
+            ensure!(started.elapsed() < SERVER_TIMEOUT, "the member {} does not stop", self.name);
+            tokio::time::sleep(POLL).await;
+        }
+        self.child = None;
+        Ok(())
     }
 
     fn url(&self, address: SocketAddr) -> String {

@@ -46,7 +46,7 @@ pub(crate) async fn all(bench: &mut Bench<'_>) -> Result<()> {
     Ok(())
 }
 
-async fn put(target: &Target) -> Result<()> {
+pub(super) async fn put(target: &Target) -> Result<()> {
     let mut connection = Connection::open(target.address).await?;
     call(&mut connection, PUT, &framed(&messages::put(messages::hot_key(0), messages::value(0)))).await?;
     Ok(())

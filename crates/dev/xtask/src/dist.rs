@@ -120,7 +120,9 @@ fn tarball(input: &Input) -> Result<Tree, String> {
 /// Gives a unit the paths of the tarball. Unpacking replaces the steps in its comment that install the binary and
 /// the unit, because systemd also searches `/usr/local/lib/systemd/system`.
 fn unit_for_tarball(unit: &str) -> String {
-    let is_done = |line: &str| line.contains("make install") || line.contains("/etc/systemd/system/");
+    let is_done = |line: &str| {
+        line.starts_with('#') && (line.contains("make install") || line.contains("/etc/systemd/system/"))
+    };
     let unit: String = unit.split_inclusive('\n').filter(|line| !is_done(line)).collect();
     unit.replace("=/usr/bin/", "=/usr/local/bin/").replace(" contrib/", " /usr/local/share/etcd-rs/")
 }

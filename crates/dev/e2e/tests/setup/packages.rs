@@ -148,6 +148,21 @@ fn the_units_of_the_tarball_name_its_own_files() {
     }
 }
 
+/// Regression: the tarball's unit lacked two lines of `ExecCondition`, and systemd refused to load it.
+#[test]
+fn the_units_of_the_tarball_have_the_settings_of_the_other_packages() {
+    let directory = unpacked_tarball();
+    let contrib = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../contrib");
+    for unit in ["etcd-rs.service", "etcd-rs-backup.service"] {
+        let settings = |folder: &Path| -> Vec<String> {
+            let text =
+                fs::read_to_string(folder.join(unit)).unwrap().replace("=/usr/local/bin/", "=/usr/bin/");
+            text.lines().filter(|line| !line.starts_with('#')).map(str::to_owned).collect()
+        };
+        assert_eq!(settings(&directory.path().join("lib/systemd/system")), settings(&contrib));
+    }
+}
+
 /// A static build of the whole program takes too long for a test. This runs the code that only such a build contains.
 #[test]
 fn a_static_program_needs_no_modules_of_glibc() {

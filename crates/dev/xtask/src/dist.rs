@@ -149,7 +149,9 @@ fn common_files(input: &Input, prefix: &str) -> Result<Tree, String> {
             tree.file(&format!("{prefix}share/doc/etcd-rs/{folder}/{name}"), 0o644, read(page)?);
         }
     }
-    tree.file(&format!("{prefix}share/doc/etcd-rs/LICENSE"), 0o644, read(&input.root.join("LICENSE"))?);
+    for name in ["CHANGELOG.md", "LICENSE"] {
+        tree.file(&format!("{prefix}share/doc/etcd-rs/{name}"), 0o644, read(&input.root.join(name))?);
+    }
     tree.file(&format!("{prefix}share/doc/etcd-rs/THIRD-PARTY-LICENSES"), 0o644, input.licenses.clone());
     Ok(tree)
 }
@@ -167,11 +169,6 @@ fn system_files(input: &Input, zsh: &str) -> Result<Tree, String> {
         tree.file(&format!("usr/share/man/man1/{program}.1.gz"), 0o644, gzip(text)?);
     }
     completions(input, &mut tree, "usr/share", zsh)?;
-    tree.file(
-        "usr/share/doc/etcd-rs/CHANGELOG.md.gz",
-        0o644,
-        gzip(&read(&input.root.join("CHANGELOG.md"))?)?,
-    );
     Ok(tree)
 }
 

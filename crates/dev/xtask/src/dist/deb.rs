@@ -66,7 +66,7 @@ fn package(
     let time = input.time;
     let changes = format!(
         "{name} ({VERSION}) unstable; urgency=medium\n\n  \
-         * The changes are in /usr/share/doc/etcd-rs/CHANGELOG.md.gz.\n\n -- {MAINTAINER}  {}\n",
+         * The changes are in /usr/share/doc/etcd-rs/CHANGELOG.md.\n\n -- {MAINTAINER}  {}\n",
         input.date("--rfc-email")?
     );
     data.file(&format!("usr/share/doc/{name}/changelog.gz"), 0o644, gzip(changes.as_bytes())?);

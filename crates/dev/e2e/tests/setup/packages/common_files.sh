@@ -4,6 +4,7 @@ cd "$1/share"
 
 grep -q 'Recover from quorum loss' doc/etcd-rs/docs/recovery.md
 grep -q initial-cluster-token doc/etcd-rs/docs/reference/flags.md
+grep -q 'Before you upgrade' doc/etcd-rs/CHANGELOG.md
 grep -q 'Apache License' doc/etcd-rs/LICENSE
 for notice in '^RocksDB, in ' 'The LevelDB Authors' '^LZ4, in ' 'Yann Collet' '^mimalloc, in ' 'Daan Leijen' \
     '^openraft ' '^tonic-prost ' 'Tokio Contributors' '^ring ' 'GNU LESSER GENERAL PUBLIC LICENSE' \

@@ -48,13 +48,13 @@ pub(crate) static COMMAND: Command = Command {
            Users, ports and jump hosts come from ~/.ssh/config. Without a terminal, sudo's password is the first line of\n\
            stdin. For example:\n\
            \n\
-           etcd-rs-utl deploy prod --package etcd-rs_0.1.5_amd64.deb\n\
+           etcd-rs-utl deploy prod --package etcd-rs_0.2.0_amd64.deb\n\
            etcd-rs-utl deploy prod node2 --dry-run",
     flags: &[
         DRY_RUN,
         Flag::bool(
             "overwrite",
-            "do not ask before undoing the deploy of another copy, or dropping a key that the backup needs",
+            "do not ask before undoing another copy's deploy, dropping a key that the backup needs, or starting empty on new hosts",
         ),
         Flag::string("package", "", "also install this Debian or RPM package, or change to its version"),
         Flag::string("wait", WAIT, "how long a member or the backup may take to return"),
@@ -128,6 +128,13 @@ fn run(invocation: &Invocation) -> Outcome {
             newer.join(", ")
         );
         confirm(parsed, "overwrite", &text, "Undo them?")?;
+    }
+    if directory.has_moved && cluster_ids.is_empty() && plans.iter().any(|plan| plan.is_first) {
+        let text = "All members have moved, and no reachable host has data. Unless they find a backup, they start a second, \
+                    empty cluster.\n\
+                    If the old hosts have the data, undo the runs of init one by one. Then deploy after each member that you move.\n\
+                    If those hosts are lost or were never deployed, go on. A restore also needs this deploy first.";
+        confirm(parsed, "overwrite", text, "Start without the data?")?;
     }
     secrets::expect_new_password(&plans, &census, &path)?;
     secrets::check_backup_keys(&plans, parsed, &path)?;

@@ -14,6 +14,8 @@ pub(crate) struct ClusterDirectory {
     pub(crate) path: PathBuf,
     /// In the order of their names.
     pub(crate) members: Vec<MemberDirectory>,
+    /// Whether runs of `init` have taken the member from each of the first hosts.
+    pub(crate) has_moved: bool,
     /// `ca.crt`, `client.crt` and `client.key` of the administrator.
     pub(crate) root_files: BTreeMap<String, Vec<u8>>,
 }
@@ -65,7 +67,8 @@ impl ClusterDirectory {
             members.push(MemberDirectory { name: name.clone(), address: address.to_string(), files });
         }
         let root_files = read(ROOT, ["ca.crt", "client.crt", "client.key"].map(str::to_owned).into())?;
-        Ok(Self { path: path.clone(), members, root_files })
+        let has_moved = update.plan.kept_hosts.as_ref().is_some_and(Vec::is_empty);
+        Ok(Self { path: path.clone(), members, has_moved, root_files })
     }
 }
 

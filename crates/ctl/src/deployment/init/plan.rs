@@ -22,6 +22,9 @@ pub(super) struct ClusterPlan {
     pub(super) token: String,
     /// Each member, with the address in its URLs.
     pub(super) members: BTreeMap<String, HostAddress>,
+    /// The first hosts that have had a member ever since. `None` until a change that [`Self::guards`] does not cover.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) kept_hosts: Option<Vec<HostAddress>>,
     pub(super) backup: Option<String>,
     /// Whether the backup is a directory with the mark of a [`share`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -30,6 +33,22 @@ pub(super) struct ClusterPlan {
 }
 
 impl ClusterPlan {
+    /// Whether the members of `next` wait for a restore if none has data: they see this plan's backup, or miss its share.
+    pub(super) fn guards(&self, next: &Self) -> bool {
+        self.backup.is_some()
+            && self.backup == next.backup
+            && (self.is_marked || self.backup_directory().is_none())
+    }
+
+    /// The kept hosts of `next`, whose members have the `addresses`.
+    pub(super) fn hosts_kept_by(&self, next: &Self, addresses: &[&HostAddress]) -> Option<Vec<HostAddress>> {
+        let is_changed = (&self.members, &self.backup) != (&next.members, &next.backup);
+        let first = || (is_changed && !self.guards(next)).then(|| self.members.values().cloned().collect());
+        let mut hosts = self.kept_hosts.clone().or_else(first)?;
+        hosts.retain(|host| addresses.contains(&host));
+        Some(hosts)
+    }
+
     /// The location of the backup, unless that is a bucket.
     pub(super) fn backup_directory(&self) -> Option<&Path> {
         self.backup.as_deref().map(Path::new).filter(|path| path.is_absolute())

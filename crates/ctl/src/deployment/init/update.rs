@@ -96,6 +96,7 @@ impl DirectoryUpdate {
         let mut plan = ClusterPlan {
             token: token.unwrap_or_else(new_token),
             members: holders.advertised_addresses()?,
+            kept_hosts: None,
             backup: request.backup.clone().or_else(|| old.as_ref()?.backup.clone()),
             is_marked: false,
             kubernetes,
@@ -103,6 +104,8 @@ impl DirectoryUpdate {
         // The mark counts also while this workstation does not mount the share.
         plan.is_marked = old.as_ref().is_some_and(|old| old.is_marked && old.backup == plan.backup)
             || plan.backup_directory().is_some_and(|it| share::is_marked(it) || share::has_backup(it));
+        let addresses = Vec::from_iter(holders.members.values().flatten());
+        plan.kept_hosts = old.as_ref().and_then(|old| old.hosts_kept_by(&plan, &addresses));
         let (clients, renews, is_for_restore) =
             (holders.clients.clone(), request.renew, request.is_for_restore);
         let (before, after) = (Derivation::read(&changes)?, Derivation::default());
@@ -184,8 +187,8 @@ impl DirectoryUpdate {
         }
     }
 
-    /// Fails if no member stays on its host. The new hosts would find no cluster to join, and bootstrap an empty one. Only
-    /// this run can see that, because it replaces the old addresses.
+    /// Fails if no member stays on its host. The new hosts would find no cluster to join, and bootstrap an empty one. If
+    /// the members leave in several runs, only `deploy` can see whether the data has moved with them.
     fn expect_known_host(&mut self, holders: &Holders) -> Outcome {
         let Some(old) = &self.old else { return Ok(()) };
         let is_old = |address: &HostAddress| old.members.values().any(|known| known == address);
@@ -195,11 +198,7 @@ impl DirectoryUpdate {
         let hosts = Vec::from_iter(old.members.values().map(HostAddress::to_string)).join(", ");
         let way = "To move a running cluster, replace one member at a time, and deploy after each; see \"Move to other \
                    hosts\" in production.md";
-        // Members without data wait for a restore if they see the backup, or miss its share.
-        if old.backup.is_some()
-            && old.backup == self.plan.backup
-            && (old.is_marked || old.backup_directory().is_none())
-        {
+        if old.guards(&self.plan) {
             self.warnings.insert(format!(
                 "no member stays on its host. If the cluster has run, keep {hosts} off, and restore the backup on the new \
                  hosts. {way}"

@@ -1,4 +1,4 @@
-# Tests what the first deploy to a host does about the ports and the data that it finds there.
+# Tests what the first deploy to a host does about the ports and the data that it finds there, or misses.
 . "$ROOT/crates/dev/e2e/tests/setup/three_members.sh"
 
 host=hosts/127.0.0.11 url=https://127.0.0.11:2380
@@ -7,6 +7,33 @@ check() { install_on 127.0.0.11 "$1/a" --check; }
 refuses_data() { fails 'nothing shows that it belongs to this cluster*mv -T' "$@"; }
 reinstall() { rm -r $etc && create_host 127.0.0.11; }
 for directory in trial next; do etcd-rs-utl init $directory a=127.0.0.11,127.0.0.1; done
+
+# Regression: members that had left one by one, without a deploy in between, started a second, empty cluster.
+asks() { refuses 'have moved*second, empty cluster*--overwrite' etcd-rs-utl deploy "$1" --yes; }
+does_not_ask() {
+    etcd-rs-utl deploy "$@" --dry-run >plan
+    [[ $(cat plan) != *'have moved'* ]]
+}
+inits() { # DIRECTORY ARGUMENTS...
+    local arguments
+    for arguments in "${@:2}"; do xargs etcd-rs-utl init "$1" <<<"$arguments"; done
+}
+old='a=127.0.0.21 b=127.0.0.22'
+inits moved "$old" a=127.0.0.11 b=127.0.0.12
+asks moved
+inits reused 'a=127.0.0.11 b=127.0.0.22' a=127.0.0.21 b=127.0.0.11 a=127.0.0.12
+asks reused
+inits late "$old" "--backup $PWD/share" 'a=127.0.0.11 b=127.0.0.12'
+asks late
+inits sole a=127.0.0.21 b=127.0.0.12
+mv sole/a left
+asks sole
+inits mistyped 'a=127.0.0.11 b=127.0.0.22' b=127.0.0.12
+does_not_ask mistyped
+inits unused "$old" a=127.0.0.11,127.0.0.21 b=127.0.0.12,127.0.0.22
+does_not_ask unused
+inits lost "$old --backup $PWD/share" a=127.0.0.11 b=127.0.0.12
+does_not_ask lost
 
 # Regression: beside another server, the unit kept restarting, and took the port later. Another address is no obstacle.
 beside() { # ADDRESS:PORT COMMAND...
@@ -64,3 +91,7 @@ restore $url --initial-cluster-token "$(sed -n 's/^ETCD_INITIAL_CLUSTER_TOKEN=//
 touch $data/member/LOG_DIR
 check next
 refuses_data check trial
+
+# The last member may leave the first host once another has the data.
+etcd-rs-utl init trial a=127.0.0.13
+does_not_ask trial a

@@ -185,12 +185,7 @@ impl Switch<'_> {
             report("This was a dry run, so nothing was changed.");
             return Ok(());
         }
-        // The members of an interrupted run go on by themselves.
-        if self.settled()?.iter().zip(&states).any(|(now, then)| now.has_etcd_data != then.has_etcd_data) {
-            return Err(Failure::error(
-                "the members have converted their data meanwhile; repeat the command",
-            ));
-        }
+        self.expect_no_conversion_since(&states)?;
         let (direction, old) = if target == Store::Etcd { ("from", "etcd-rs") } else { ("to", "etcd") };
         let reversal = format!("etcd-rs-utl switch-{direction}-etcd{}", self.names);
         report(format!("If this run does not finish, repeat it, or bring {old} back with:\n  {reversal}"));
@@ -235,8 +230,10 @@ impl Switch<'_> {
 
     /// Fails if a host has a problem, or if the hosts are not those of one whole cluster.
     fn examine(&self) -> Outcome<Vec<UnitState>> {
-        self.settled()?;
+        let before = self.settled()?;
         let states = on_each(&self.members, |member| member.ask(Step::Examine))?;
+        // A member that converts would be reported as down.
+        self.expect_no_conversion_since(&before)?;
         for (member, state) in self.members.iter().zip(&states) {
             let name = &state.report.member.own.name;
             let (host, unit) = (member.host.name(), &member.unit);
@@ -255,6 +252,16 @@ impl Switch<'_> {
         }
         membership::expect_one_cluster(&self.members, &states, self.target)?;
         Ok(states)
+    }
+
+    /// The members of an interrupted run go on by themselves.
+    fn expect_no_conversion_since(&self, states: &[UnitState]) -> Outcome {
+        if self.settled()?.iter().zip(states).any(|(now, then)| now.has_etcd_data != then.has_etcd_data) {
+            return Err(Failure::error(
+                "the members have converted their data meanwhile; repeat the command",
+            ));
+        }
+        Ok(())
     }
 
     /// Waits until no member converts, because a restart would end the attempt.

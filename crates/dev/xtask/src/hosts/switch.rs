@@ -200,9 +200,11 @@ impl Site {
             self.boot()?;
             self.runs_etcd ^= finishes;
             // If all members have their drop-in, they may convert their data while the command examines them.
+            // They may also begin just before its first restart, which ends that attempt.
             let command = command_line(self.runs_etcd);
             if let Err(error) = self.workstation.utl(&command) {
-                contains(&error, "converted their data meanwhile")?;
+                contains(&error, "converted their data meanwhile")
+                    .or_else(|_| contains(&error, "the last attempt was interrupted"))?;
                 self.workstation.utl(&command)?;
             }
             self.expect_service()?;

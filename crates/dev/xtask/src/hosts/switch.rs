@@ -199,12 +199,10 @@ impl Site {
                 .try_for_each(|host| host.run("flock /run/etcd-rs-deploy/lock true").map(drop))?;
             self.boot()?;
             self.runs_etcd ^= finishes;
-            // If all members have their drop-in, they may convert their data while the command examines them.
-            // They may also begin just before its first restart, which ends that attempt.
+            // If all members have their drop-in, they may convert their data at any step of the command.
             let command = command_line(self.runs_etcd);
             if let Err(error) = self.workstation.utl(&command) {
-                contains(&error, "converted their data meanwhile")
-                    .or_else(|_| contains(&error, "the last attempt was interrupted"))?;
+                contains(&error.to_lowercase(), "repeat the command")?;
                 self.workstation.utl(&command)?;
             }
             self.expect_service()?;

@@ -14,7 +14,7 @@ pub(crate) struct ClusterDirectory {
     pub(crate) path: PathBuf,
     /// In the order of their names.
     pub(crate) members: Vec<MemberDirectory>,
-    /// Whether runs of `init` have taken the member from each of the first hosts.
+    /// Whether runs of `init` have taken the member from each of the first hosts, and no backup guards that move.
     pub(crate) has_moved: bool,
     /// `ca.crt`, `client.crt` and `client.key` of the administrator.
     pub(crate) root_files: BTreeMap<String, Vec<u8>>,
@@ -67,7 +67,7 @@ impl ClusterDirectory {
             members.push(MemberDirectory { name: name.clone(), address: address.to_string(), files });
         }
         let root_files = read(ROOT, ["ca.crt", "client.crt", "client.key"].map(str::to_owned).into())?;
-        let has_moved = update.plan.kept_hosts.as_ref().is_some_and(Vec::is_empty);
+        let has_moved = update.plan.has_moved_unguarded();
         Ok(Self { path: path.clone(), members, has_moved, root_files })
     }
 }

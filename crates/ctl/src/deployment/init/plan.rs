@@ -22,9 +22,12 @@ pub(super) struct ClusterPlan {
     pub(super) token: String,
     /// Each member, with the address in its URLs.
     pub(super) members: BTreeMap<String, HostAddress>,
-    /// The first hosts that have had a member ever since. `None` until a change that [`Self::guards`] does not cover.
+    /// The first hosts that have had a member ever since. `None` until the members or the backup change.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) kept_hosts: Option<Vec<HostAddress>>,
+    /// Whether there are kept hosts, and [`Self::guards`] has covered every change since they were first recorded.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_guarded: bool,
     pub(super) backup: Option<String>,
     /// Whether the backup is a directory with the mark of a [`share`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -40,13 +43,20 @@ impl ClusterPlan {
             && (self.is_marked || self.backup_directory().is_none())
     }
 
-    /// The kept hosts of `next`, whose members have the `addresses`.
-    pub(super) fn hosts_kept_by(&self, next: &Self, addresses: &[&HostAddress]) -> Option<Vec<HostAddress>> {
-        let is_changed = (&self.members, &self.backup) != (&next.members, &next.backup);
-        let first = || (is_changed && !self.guards(next)).then(|| self.members.values().cloned().collect());
-        let mut hosts = self.kept_hosts.clone().or_else(first)?;
+    /// Records which of the first hosts are among the `addresses` of this plan's members. A guarded move counts too,
+    /// because a later run may replace the backup.
+    pub(super) fn record_moves_since(&mut self, old: &Self, addresses: &[&HostAddress]) {
+        let is_changed = (&old.members, &old.backup) != (&self.members, &self.backup);
+        let first = || is_changed.then(|| old.members.values().cloned().collect());
+        let Some(mut hosts) = old.kept_hosts.clone().or_else(first) else { return };
         hosts.retain(|host| addresses.contains(&host));
-        Some(hosts)
+        self.kept_hosts = Some(hosts);
+        self.is_guarded = (old.kept_hosts.is_none() || old.is_guarded) && old.guards(self);
+    }
+
+    /// Whether the members have left each of the first hosts, and may find no backup of what those hosts hold.
+    pub(super) fn has_moved_unguarded(&self) -> bool {
+        !self.is_guarded && self.kept_hosts.as_ref().is_some_and(Vec::is_empty)
     }
 
     /// The location of the backup, unless that is a bucket.

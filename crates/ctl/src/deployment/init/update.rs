@@ -97,6 +97,7 @@ impl DirectoryUpdate {
             token: token.unwrap_or_else(new_token),
             members: holders.advertised_addresses()?,
             kept_hosts: None,
+            is_guarded: false,
             backup: request.backup.clone().or_else(|| old.as_ref()?.backup.clone()),
             is_marked: false,
             kubernetes,
@@ -104,8 +105,9 @@ impl DirectoryUpdate {
         // The mark counts also while this workstation does not mount the share.
         plan.is_marked = old.as_ref().is_some_and(|old| old.is_marked && old.backup == plan.backup)
             || plan.backup_directory().is_some_and(|it| share::is_marked(it) || share::has_backup(it));
-        let addresses = Vec::from_iter(holders.members.values().flatten());
-        plan.kept_hosts = old.as_ref().and_then(|old| old.hosts_kept_by(&plan, &addresses));
+        if let Some(old) = &old {
+            plan.record_moves_since(old, &Vec::from_iter(holders.members.values().flatten()));
+        }
         let (clients, renews, is_for_restore) =
             (holders.clients.clone(), request.renew, request.is_for_restore);
         let (before, after) = (Derivation::read(&changes)?, Derivation::default());

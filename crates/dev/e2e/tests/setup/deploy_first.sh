@@ -34,6 +34,15 @@ inits unused "$old" a=127.0.0.11,127.0.0.21 b=127.0.0.12,127.0.0.22
 does_not_ask unused
 inits lost "$old --backup $PWD/share" a=127.0.0.11 b=127.0.0.12
 does_not_ask lost
+inits lost --renew
+does_not_ask lost
+# Regression: a backup that moved during or after the members hid their move.
+inits lost "--backup $PWD/other-share"
+asks lost
+inits midway "$old --backup $PWD/share" a=127.0.0.11 "b=127.0.0.12 --backup $PWD/other-share"
+asks midway
+inits partly "a=127.0.0.11 b=127.0.0.22 --backup $PWD/share" b=127.0.0.12 "--backup $PWD/other-share"
+does_not_ask partly
 
 # Regression: beside another server, the unit kept restarting, and took the port later. Another address is no obstacle.
 beside() { # ADDRESS:PORT COMMAND...

@@ -600,7 +600,10 @@ fn line_ends_and_permissions_from_git_or_zip_are_no_edits() {
 fn a_member_moves_to_a_new_address_and_leaves_with_its_directory() {
     let workstation = Workstation::with_cluster("--backup /nonexistent/backups");
     let certificate = workstation.read("c/peer.crt");
-    assert!(workstation.init("prod c=10.0.0.9").0.contains("member remove"));
+    // Regression: the printed command selected the name alone, and so removed a healthy member when a move was undone.
+    let removal =
+        "member remove $(etcd-rs-ctl member list | grep -F ', c, https://db3.example.com:' | cut -d, -f1)";
+    assert!(workstation.init("prod c=10.0.0.9").0.contains(removal));
     assert_ne!(workstation.read("c/peer.crt"), certificate);
     assert_eq!(workstation.setting("c", "LISTEN_PEER_URLS"), "https://10.0.0.9:2380");
 

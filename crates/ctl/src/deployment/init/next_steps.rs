@@ -70,9 +70,11 @@ fn members(request: &InitRequest, update: &DirectoryUpdate) -> Vec<String> {
         if let Some(before) =
             old.as_ref().and_then(|old| old.members.get(name)).filter(|before| *before != address)
         {
+            // After a move that was never deployed, the name alone would select a healthy member.
+            let member = format!(", {name}, https://{}:", before.bracketed());
             paragraphs.push(format!(
                 "If {name} has run at {before}, remove that member, so that the new host can join:\n  {source}\n  \
-                 etcd-rs-ctl member remove $(etcd-rs-ctl member list | grep -F ', {name},' | cut -d, -f1)\n\
+                 etcd-rs-ctl member remove $(etcd-rs-ctl member list | grep -F '{member}' | cut -d, -f1)\n\
                  Deploy before you give another member a new address.\n"
             ));
         }

@@ -27,7 +27,7 @@ use super::init::{ClusterDirectory, quoted};
 use super::restore;
 use crate::command::{Action, Command, Invocation};
 use crate::failure::{Failure, Outcome};
-use crate::flags::Flag;
+use crate::flags::{Flag, Parsed};
 use crate::output::err_line;
 use crate::{files, go};
 
@@ -129,12 +129,8 @@ fn run(invocation: &Invocation) -> Outcome {
         );
         confirm(parsed, "overwrite", &text, "Undo them?")?;
     }
-    if directory.has_moved && cluster_ids.is_empty() && plans.iter().any(|plan| plan.is_first) {
-        let text = "All members have moved, and no reachable host has data. Unless they find a backup, they start a second, \
-                    empty cluster.\n\
-                    If the old hosts have the data, undo the runs of init one by one. Then deploy after each member that you move.\n\
-                    If those hosts are lost or were never deployed, go on. A restore also needs this deploy first.";
-        confirm(parsed, "overwrite", text, "Start without the data?")?;
+    if directory.has_moved && cluster_ids.is_empty() {
+        confirm_move_without_data(&directory, parsed)?;
     }
     secrets::expect_new_password(&plans, &census, &path)?;
     secrets::check_backup_keys(&plans, parsed, &path)?;
@@ -159,6 +155,23 @@ fn run(invocation: &Invocation) -> Outcome {
     }
     report("The cluster is serving.");
     Ok(())
+}
+
+/// Asks before moved members may start empty. They may have their files already, from a deploy that found a backup.
+fn confirm_move_without_data(directory: &ClusterDirectory, parsed: &Parsed) -> Outcome {
+    let moved = "members have moved, and no reachable host has data";
+    let undo = "If the old hosts have the data, undo the runs of init one by one. Then deploy after each member that you move.";
+    if directory.is_guarded {
+        err_line(format!(
+            "Warning: all {moved}.\n{undo}\nOtherwise keep those hosts off, or a restore makes a second cluster."
+        ));
+        return Ok(());
+    }
+    let text = format!(
+        "All {moved}. Unless they find a backup, they start a second, empty cluster.\n{undo}\n\
+         If those hosts are lost or were never deployed, keep them off, and go on. A restore also needs this deploy first."
+    );
+    confirm(parsed, "overwrite", &text, "Start without the data?")
 }
 
 /// Names the hosts that the deployed list of members has, and the directory no longer has. No run reaches them again.

@@ -14,8 +14,10 @@ pub(crate) struct ClusterDirectory {
     pub(crate) path: PathBuf,
     /// In the order of their names.
     pub(crate) members: Vec<MemberDirectory>,
-    /// Whether runs of `init` have taken the member from each of the first hosts, and no backup guards that move.
+    /// Whether runs of `init` have taken the member from each of the first hosts.
     pub(crate) has_moved: bool,
+    /// Whether the moved members still have the backup of the first hosts, so that they wait for a restore.
+    pub(crate) is_guarded: bool,
     /// `ca.crt`, `client.crt` and `client.key` of the administrator.
     pub(crate) root_files: BTreeMap<String, Vec<u8>>,
 }
@@ -67,8 +69,8 @@ impl ClusterDirectory {
             members.push(MemberDirectory { name: name.clone(), address: address.to_string(), files });
         }
         let root_files = read(ROOT, ["ca.crt", "client.crt", "client.key"].map(str::to_owned).into())?;
-        let has_moved = update.plan.has_moved_unguarded();
-        Ok(Self { path: path.clone(), members, has_moved, root_files })
+        let has_moved = update.plan.kept_hosts.as_ref().is_some_and(Vec::is_empty);
+        Ok(Self { path: path.clone(), members, has_moved, is_guarded: update.plan.is_guarded, root_files })
     }
 }
 

@@ -54,11 +54,6 @@ impl ClusterPlan {
         self.is_guarded = (old.kept_hosts.is_none() || old.is_guarded) && old.guards(self);
     }
 
-    /// Whether the members have left each of the first hosts, and may find no backup of what those hosts hold.
-    pub(super) fn has_moved_unguarded(&self) -> bool {
-        !self.is_guarded && self.kept_hosts.as_ref().is_some_and(Vec::is_empty)
-    }
-
     /// The location of the backup, unless that is a bucket.
     pub(super) fn backup_directory(&self) -> Option<&Path> {
         self.backup.as_deref().map(Path::new).filter(|path| path.is_absolute())

@@ -104,3 +104,11 @@ refuses_data check trial
 # The last member may leave the first host once another has the data.
 etcd-rs-utl init trial a=127.0.0.13
 does_not_ask trial a
+
+# Regression: new hosts that had waited for a restore started empty, without a question, once they got another backup.
+inits waiting "a=127.0.0.21 --backup $PWD/share" a=127.0.0.13
+install_on 127.0.0.13 waiting/a --copy
+does_not_ask waiting 2>warning
+grep 'keep those hosts off' warning
+inits waiting "--backup $PWD/other-share"
+asks waiting

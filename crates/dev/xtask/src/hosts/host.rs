@@ -51,7 +51,8 @@ impl Host {
         run(&format!("ip netns add {name}"))?;
         run(&format!("ip link add name {name} up master lan type veth peer name eth0 netns {name}"))?;
         run(&format!("ip -netns {name} address add {address}/24 dev eth0"))?;
-        run(&format!("ip -netns {name} link set eth0 up"))?;
+        // With another MAC address, the neighbours would reach the successor of a host only after up to a minute.
+        run(&format!("ip -netns {name} link set eth0 address 02:00:00:00:00:{number:02x} up"))?;
         let mut host = Self { unshare: start(&name)?, name, address };
         host.wait_for_boot()?;
         Ok(host)

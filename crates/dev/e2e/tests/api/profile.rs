@@ -40,29 +40,36 @@ async fn ask(member: &Member, path: &str) -> Http {
     Http::send(member, "GET", path, &[], "").await
 }
 
-/// A profile shows the functions that a loaded member runs. Continuous profilers expect this path and format.
-async fn a_profile_names_the_busy_functions(target: Target) {
-    let member = profiled(target).await;
-    let answer = ask(&member, "/debug/pprof/profile?seconds=1");
-    let load = async {
-        loop {
-            member.put("a", "1").await;
-        }
-    };
-    let answer = tokio::select! {
-        answer = answer => answer,
-        () = load => unreachable!("the load has no end"),
-    };
+/// Takes a profile of one second, and returns the names of its functions if it has samples.
+async fn busy_functions(member: &Member) -> Option<Vec<String>> {
+    let answer = ask(member, "/debug/pprof/profile?seconds=1").await;
     assert_eq!(answer.status, 200);
     assert!(answer.headers.contains("content-type: application/octet-stream"), "{}", answer.headers);
     let mut bytes = Vec::new();
     GzDecoder::new(&answer.bytes().await[..]).read_to_end(&mut bytes).unwrap();
     let profile = Profile::decode(&bytes[..]).unwrap();
-    assert!(profile.sample.iter().map(|sample| sample.value[0]).sum::<i64>() > 0, "no samples");
-    let name = |function: &Function| &*profile.string_table[usize::try_from(function.name).unwrap()];
-    let names: Vec<&str> = profile.function.iter().map(name).collect();
+    let name = |function: &Function| profile.string_table[usize::try_from(function.name).unwrap()].clone();
+    let has_samples = profile.sample.iter().any(|sample| sample.value[0] > 0);
+    has_samples.then(|| profile.function.iter().map(name).collect())
+}
+
+/// A profile shows the functions that a loaded member runs. Continuous profilers expect this path and format.
+async fn a_profile_names_the_busy_functions(target: Target) {
+    let member = profiled(target).await;
     let ours = if target == Target::Real { "go.etcd.io/etcd" } else { "etcd_rs_server" };
-    assert!(names.iter().any(|name| name.contains(ours)), "{names:#?}");
+    // On a busy machine, the few samples of one second may all lie in libraries.
+    let profiles = eventually("a profile with a function of the server", async || {
+        busy_functions(&member).await?.iter().any(|name| name.contains(ours)).then_some(())
+    });
+    let load = async {
+        loop {
+            member.put("a", "1").await;
+        }
+    };
+    tokio::select! {
+        () = profiles => {}
+        () = load => unreachable!("the load has no end"),
+    }
 }
 
 #[test]

@@ -7,7 +7,7 @@ use api::authpb::{Permission, permission};
 use api::etcdserverpb as pb;
 use api::internal::AuthTokenAssign;
 use api::internal::auth_change::Change;
-use api::status;
+use api::status::{self, Code};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
@@ -137,9 +137,28 @@ pub(super) async fn role_list(server: &GrpcServer, caller: &Caller, raw: &Bytes)
     encode::frame(&pb::AuthRoleListResponse { header, roles })
 }
 
+pub(super) async fn authenticate(server: &Arc<GrpcServer>, caller: &Caller, raw: &Bytes) -> Framed {
+    log_in(server, caller, raw).await.map_err(|failure| repeatable(failure, caller.until.is_some()))
+}
+
+/// Gives a temporary failure of a login the code Unavailable, and a text that etcd does not have.
+///
+/// Go's client logs in before it resumes a watch. It turns each of etcd's texts into an error without a code, and then gives
+/// the watch up. A caller that requires a leader has got its `no leader` before the login began.
+fn repeatable(failure: Failure, has_deadline: bool) -> Failure {
+    let is_temporary = failure.code == Code::Unavailable
+        || failure == status::REQUEST_TOO_MANY_REQUESTS.into()
+        || (failure == status::CONTEXT_DEADLINE_EXCEEDED.into() && !has_deadline);
+    if is_temporary {
+        Failure::unavailable(format!("etcd-rs: cannot log in now: {}", failure.text))
+    } else {
+        failure
+    }
+}
+
 /// Issues a token for a user and password. This member verifies the password, and then a proposal announces
 /// the token to all members. If the users were changed in the meantime, the password is verified again.
-pub(super) async fn authenticate(server: &Arc<GrpcServer>, caller: &Caller, raw: &Bytes) -> Framed {
+async fn log_in(server: &Arc<GrpcServer>, caller: &Caller, raw: &Bytes) -> Framed {
     let request: pb::AuthenticateRequest = decode(raw)?;
     let users = &server.member.users;
     loop {
@@ -183,5 +202,31 @@ pub(super) async fn authenticate(server: &Arc<GrpcServer>, caller: &Caller, raw:
         let is_marked = users.tokens.is_simple() && server.member.standby.record().generation > 0;
         let token = if is_marked { super::caller::marked(&token) } else { token };
         return encode::frame(&pb::AuthenticateResponse { header: Some(server.member.header_now()), token });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_temporary_failure_of_a_login_loses_the_text_of_etcd() {
+        for temporary in [
+            status::TIMEOUT,
+            status::TIMEOUT_DUE_TO_LEADER_FAIL,
+            status::STOPPED,
+            status::REQUEST_TOO_MANY_REQUESTS,
+            status::CONTEXT_DEADLINE_EXCEEDED,
+        ] {
+            let failure = repeatable(temporary.into(), false);
+            assert_eq!(failure.code, Code::Unavailable);
+            assert!(failure.text.ends_with(temporary.text()), "{failure:?}");
+            assert!(status::ALL.iter().all(|known| known.text() != failure.text), "{failure:?}");
+        }
+        for lasting in [status::AUTH_FAILED, status::AUTH_NOT_ENABLED, status::AUTH_NO_PASSWORD_USER] {
+            assert_eq!(repeatable(lasting.into(), false), lasting.into());
+        }
+        let given_up = Failure::from(status::CONTEXT_DEADLINE_EXCEEDED);
+        assert_eq!(repeatable(given_up.clone(), true), given_up);
     }
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ::auth::{Identity, Rules};
-use api::status;
+use api::status::{self, Status};
 use bytes::Bytes;
 use http::HeaderMap;
 use http::request::Parts;
@@ -135,15 +135,16 @@ impl GrpcServer {
     /// Returns the caller's identity and the current rules. The identity is `None` while authentication is
     /// disabled, or if the caller has no credentials.
     pub(super) async fn identity(&self, caller: &Caller) -> Result<(Option<Identity>, Arc<Rules>), Failure> {
-        self.wait_for_token(caller).await?;
+        self.wait_for_token(caller, status::INVALID_AUTH_TOKEN).await?;
         let rules = Arc::clone(&self.member.users.rules());
         Ok((self.identify(caller, &rules)?, rules))
     }
 
     /// Waits until this member has applied the entry that announces the caller's token, because another
     /// member may have issued the token just before. The token may also be forged, or from another cluster. So the
-    /// wait also ends with a read barrier, after which this member knows all issued tokens.
-    async fn wait_for_token(&self, caller: &Caller) -> Result<(), Failure> {
+    /// wait also ends with a read barrier, after which this member knows all issued tokens. It fails with `late` if
+    /// neither happens in time.
+    pub(super) async fn wait_for_token(&self, caller: &Caller, late: Status) -> Result<(), Failure> {
         let users = &self.member.users;
         let Some(token) = caller.token.as_ref().filter(|_| users.enabled()) else { return Ok(()) };
         if let Some(index) = users.tokens.awaits(token)?
@@ -158,7 +159,7 @@ impl GrpcServer {
             };
             // This is rare. The box keeps the future of each call small.
             let known = Box::pin(tokio::time::timeout(self.limits.request_timeout, known));
-            known.await.map_err(|_| status::INVALID_AUTH_TOKEN)??;
+            known.await.map_err(|_| late)??;
         }
         Ok(())
     }
@@ -283,7 +284,7 @@ impl GrpcServer {
         if !users.enabled() {
             return Ok((None, Ok(())));
         }
-        self.wait_for_token(caller).await?;
+        self.wait_for_token(caller, status::INVALID_AUTH_TOKEN).await?;
         let rules = users.rules();
         let identity = self.identify(caller, &rules)?;
         let said = ask(Permit::new(&rules, identity.as_ref(), &self.member.lessor));

@@ -74,6 +74,17 @@ impl WatchCall {
         self.stream.create(request, user);
     }
 
+    fn refuse(&mut self, request: WatchCreateRequest, failure: &Failure) {
+        self.count(&request, Some(failure));
+        if failure.code == Code::Unavailable {
+            // This member cannot judge the caller now. A client gives up a refused watch, but repeats one whose stream ends.
+            self.asking = false;
+            self.stream.end();
+        } else {
+            self.stream.deny(request, reason(failure));
+        }
+    }
+
     /// Passes requests to the hub while it has room for them and their responses.
     fn take_requests(&mut self, cx: &mut Context<'_>) -> Result<(), Failure> {
         loop {
@@ -82,10 +93,7 @@ impl WatchCall {
                 self.creating = None;
                 match permission {
                     Ok(user) => self.start(request, user),
-                    Err(failure) => {
-                        self.count(&request, Some(&failure));
-                        self.stream.deny(request, reason(&failure));
-                    }
+                    Err(failure) => self.refuse(request, &failure),
                 }
             }
             if !self.asking || self.stream.poll_room(cx).is_pending() {
@@ -115,7 +123,11 @@ async fn authorize(
     caller: Caller,
     request: WatchCreateRequest,
 ) -> (WatchCreateRequest, Result<WatchUser, Failure>) {
-    let permission = may_watch(&server, &caller, &request).await;
+    // A client that resumes a watch may have logged in at another member, while this one is cut off.
+    let permission = match server.wait_for_token(&caller, status::TIMEOUT).await {
+        Ok(()) => may_watch(&server, &caller, &request).await,
+        Err(failure) => Err(failure),
+    };
     if let Err(failure) = &permission {
         let refused = WatchRequest { request_union: Some(RequestUnion::CreateRequest(request.clone())) };
         server.report_failure(&caller, api::Method::Watch, &refused.encode_to_vec(), failure);

@@ -1,9 +1,11 @@
 //! `--watch-leaderless-timeout`: the watches of a member that has lost the others.
 
 use api::etcdserverpb as pb;
+use api::etcdserverpb::watch_request::RequestUnion;
 use api::status;
+use futures_util::{StreamExt as _, stream};
 
-use crate::e2e::{Cluster, Http, Member, Shape, Shell, Watcher, eventually, revision};
+use crate::e2e::{Cluster, Http, Member, Session, Shape, Shell, Watcher, eventually, put, revision};
 use crate::faults;
 
 async fn restart_with_timeout(cluster: &mut Cluster, number: usize) {
@@ -51,7 +53,7 @@ faults! {
 
         let (mut resumed, _) = Watcher::open(&cluster[2], of_key("quiet", last + 1)).await;
         cluster.network().heal();
-        eventually("a put", async || cluster[2].kv().put(crate::e2e::put("quiet", "v")).await.ok()).await;
+        eventually("a put", async || cluster[2].kv().put(put("quiet", "v")).await.ok()).await;
         for watcher in [&mut resumed, &mut kept] {
             assert_eq!(watcher.events(1).await[0].kv.as_ref().unwrap().mod_revision, last + 1);
         }
@@ -69,8 +71,39 @@ faults! {
         witness.next().await;
         witness.end().await.unwrap_err();
         cluster.network().heal();
-        eventually("a put", async || cluster[1].kv().put(crate::e2e::put("quiet", "second")).await.ok()).await;
+        eventually("a put", async || cluster[1].kv().put(put("quiet", "second")).await.ok()).await;
         let lines = std::iter::repeat_with(|| watch.line()).filter(|line| !line.starts_with("progress notify"));
         assert_eq!(Vec::from_iter(lines.take(3)), ["PUT", "quiet", "second"]);
+    }
+
+    /// Regression: Go's client gave up its watch, because the login had one of etcd's errors, or because the member
+    /// refused a token that another member had issued.
+    async fn a_member_that_is_cut_off_lets_a_client_with_a_password_try_again(cluster) {
+        let away = cluster.follower().await;
+        let other = (away + 1) % 3;
+        Session::anonymous(&cluster[away]).enable("pw").await;
+        cluster.network().part(3, &[away]);
+        let token = eventually("a login", async || cluster[other].authenticate("root", "pw").await.ok()).await;
+        let session = Session::with_token(&cluster[away], &token);
+        let watch = async {
+            let create = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(of_key("k", 0))) };
+            session.watch().watch(stream::iter([create]).chain(stream::pending())).await?.into_inner().message().await
+        };
+        let (login, watch) = tokio::join!(cluster[away].authenticate("root", "pw"), watch);
+        assert_eq!(watch.unwrap_err().code(), tonic::Code::Unavailable);
+        let login = login.unwrap_err();
+        assert_eq!(login.code(), tonic::Code::Unavailable);
+        assert!(status::ALL.iter().all(|known| known.text() != login.message()), "{login:?}");
+
+        let mut request = tonic::Request::new(pb::AuthenticateRequest { name: "root".into(), password: "pw".into() });
+        request.metadata_mut().insert("hasleader", "true".parse().unwrap());
+        let refusal = Session::anonymous(&cluster[away]).auth().authenticate(request).await.unwrap_err();
+        assert_eq!(refusal.message(), status::NO_LEADER.text());
+
+        cluster.network().heal();
+        eventually("the token", async || session.kv().put(put("k", "v")).await.ok()).await;
+        assert!(!Watcher::open_by(&session, of_key("k", 0)).await.1.canceled);
+        let (_, refused) = Watcher::open_by(&session.showing("forged.99999"), of_key("k", 0)).await;
+        assert!(refused.cancel_reason.ends_with(status::INVALID_AUTH_TOKEN.text()), "{refused:?}");
     }
 }

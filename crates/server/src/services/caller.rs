@@ -48,6 +48,8 @@ pub(crate) struct Caller {
     pub(super) is_prepaid: bool,
     /// Whether the call [may come from a standby](super::route::may_be_standby) of this cluster.
     pub(super) may_be_standby: bool,
+    /// Whether the call has `client-api-version`, which Go's client sends.
+    pub(super) has_api_version: bool,
     /// The deadline by the member's clock, if the client has set one.
     pub(super) until: Option<Duration>,
     pub(super) origin: AuditOrigin,
@@ -74,6 +76,7 @@ impl Caller {
             connection,
             is_prepaid,
             may_be_standby: false,
+            has_api_version: head.headers.contains_key(&header::CLIENT_API_VERSION),
             until,
             origin: AuditOrigin::of(server, head),
         }
@@ -89,7 +92,7 @@ impl Caller {
         // A token takes precedence over the certificate.
         WatchUser {
             name: self.certificate_user.clone().filter(|_| self.token.is_none()),
-            is_authenticated: false,
+            ..WatchUser::default()
         }
     }
 
@@ -300,7 +303,9 @@ impl ReadRight {
     /// The user of a watch with this permission.
     pub(super) fn watch_user(self, caller: &Caller) -> WatchUser {
         match self.0 {
-            Some(identity) => WatchUser { name: Some(identity.username), is_authenticated: true },
+            Some(identity) => {
+                WatchUser { name: Some(identity.username), is_authenticated: true, ..WatchUser::default() }
+            }
             None => caller.unauthenticated(),
         }
     }

@@ -71,7 +71,7 @@ impl WatchCall {
         self.count(&request, None);
         // The span marks only the creation. A stream may outlive any number of watches.
         let _span = traced::message("watch", || traced::watch(&request));
-        self.stream.create(request, user);
+        self.stream.create(request, WatchUser { ignores_cancel_reason: self.caller.has_api_version, ..user });
     }
 
     fn refuse(&mut self, request: WatchCreateRequest, failure: &Failure) {

@@ -146,7 +146,11 @@ impl<'a> Thread<'a> {
             let denied =
                 self.hub.watchers(*stream).filter(|(_, (key, end))| !user.may_read(&self.rules, key, end));
             let denied = Vec::from_iter(denied.map(|(watch_id, _)| watch_id));
-            if user.is_authenticated || (user.name.is_some() && denied.is_empty()) {
+            let keeps_stream = match denied.is_empty() {
+                true => user.name.is_some(),
+                false => user.is_authenticated && !user.ignores_cancel_reason,
+            };
+            if keeps_stream {
                 user.is_authenticated = true;
                 watchers += denied.len();
                 denied.into_iter().for_each(|watch_id| self.hub.revoke(*stream, watch_id, DENIED));
@@ -156,11 +160,7 @@ impl<'a> Thread<'a> {
             }
         }
         if watchers + streams > 0 {
-            tracing::info!(
-                watchers,
-                anonymous_streams = streams,
-                "ended watches that are no longer permitted"
-            );
+            tracing::info!(watchers, streams, "ended watches that are no longer permitted");
         }
     }
 

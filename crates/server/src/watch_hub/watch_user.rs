@@ -21,6 +21,9 @@ pub(crate) struct WatchUser {
     /// Whether the watch was permitted while authentication was enabled. Otherwise the client may have credentials that it
     /// has not sent, so it gets the chance to resume with them.
     pub(crate) is_authenticated: bool,
+    /// Whether the client would take a cancellation for its own, because it ignores the reason. Its whole stream ends
+    /// instead. It then creates its watches again, and reports each one that is refused.
+    pub(crate) ignores_cancel_reason: bool,
 }
 
 impl WatchUser {

@@ -2,13 +2,15 @@
 
 use api::authpb::Permission;
 use api::etcdserverpb as pb;
+use api::etcdserverpb::watch_request::RequestUnion;
 use api::status;
 use api::v3electionpb::{LeaderRequest, LeaderResponse};
 use e2e::{
     Http, Member, Session, Settings, Shell, Target, Watcher, delete, each_target, eventually, prefix_end,
-    put, run_alone,
+    put, revision, run_alone,
 };
 use etcd_rs_e2e as e2e;
+use futures_util::{StreamExt as _, stream};
 use tonic::{Code, Streaming};
 
 use crate::websocket::JsonSocket;
@@ -65,8 +67,34 @@ async fn revoke(root: &Session, prefix: &'static str) {
     auth.user_change_password(password).await.unwrap();
 }
 
+/// A request with the metadata of Go's client.
+fn as_in_go<T>(message: T) -> tonic::Request<T> {
+    let mut request = tonic::Request::new(message);
+    request.metadata_mut().insert("client-api-version", "3.7".parse().unwrap());
+    request
+}
+
+/// Opens a stream as Go's client does. Also returns the responses to the creations.
+async fn watch_as_in_go(
+    session: &Session,
+    keys: &[&'static str],
+    start_revision: i64,
+) -> (Streaming<pb::WatchResponse>, Vec<pb::WatchResponse>) {
+    let creations = Vec::from_iter(keys.iter().map(|key| {
+        let create = pb::WatchCreateRequest { start_revision, ..on(key) };
+        pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) }
+    }));
+    let request = as_in_go(stream::iter(creations).chain(stream::pending()));
+    let mut responses = session.watch().watch(request).await.unwrap().into_inner();
+    let mut created = Vec::new();
+    for _ in keys {
+        created.push(responses.message().await.unwrap().unwrap());
+    }
+    (responses, created)
+}
+
 async fn observe(session: &Session) -> Streaming<LeaderResponse> {
-    session.election().observe(LeaderRequest { name: "app".into() }).await.unwrap().into_inner()
+    session.election().observe(as_in_go(LeaderRequest { name: "app".into() })).await.unwrap().into_inner()
 }
 
 async fn leader(observer: &mut Streaming<LeaderResponse>) -> bytes::Bytes {
@@ -109,6 +137,34 @@ each_target! {
             let keys = Vec::from_iter(next.events.iter().flat_map(|event| &event.kv).map(|kv| &kv.key[..]));
             assert!(if name == "eve" { next.cancel_reason == DENIED } else { keys == [b"open"] }, "{name}: {next:?}");
         }
+    }
+
+    /// Regression: Go's client ignores the reason of a cancellation, so its watch closed without an error.
+    async fn the_stream_of_a_go_client_ends_so_that_it_resumes_or_is_refused(member) {
+        let root = add_users(&member, "app/").await;
+        let ann = Session::login(&member, "ann", PASSWORD).await;
+        let (mut ended, _) = watch_as_in_go(&ann, &["app/key", "open"], 0).await;
+        let (mut unaffected, _) = watch_as_in_go(&Session::login(&member, "ann", PASSWORD).await, &["open"], 0).await;
+        let (mut kept, _) = watch_as_in_go(&Session::login(&member, "kept", PASSWORD).await, &["app/key"], 0).await;
+        let before = revision(root.kv().put(put("other", "")).await.unwrap().get_ref().header.as_ref());
+        revoke(&root, "app/").await;
+        root.kv().put(put("app/key", "1")).await.unwrap();
+        let end = loop {
+            match ended.message().await {
+                Ok(progress) => assert!(progress.is_some_and(|next| next.events.is_empty() && !next.canceled)),
+                Err(end) => break end,
+            }
+        };
+        assert_eq!(end.code(), Code::Unavailable, "{end:?}");
+        assert_eq!(kept.message().await.unwrap().unwrap().events.len(), 1);
+
+        let (_, created) = watch_as_in_go(&ann, &["app/key", "open"], before + 1).await;
+        assert_eq!(Vec::from_iter(created.iter().map(|response| &*response.cancel_reason)), [DENIED, ""]);
+        root.grant_role("ann", "second").await;
+        let (mut resumed, _) = watch_as_in_go(&ann, &["app/key"], before + 1).await;
+        assert_eq!(resumed.message().await.unwrap().unwrap().events.len(), 1);
+        root.kv().put(put("open", "1")).await.unwrap();
+        assert_eq!(unaffected.message().await.unwrap().unwrap().events.len(), 1);
     }
 
     /// Regression: an observer outlived the permission of its user, and failed at the next election without its token.
@@ -205,5 +261,39 @@ fn the_watch_of_etcdctl_with_a_password_resumes_when_authentication_is_enabled()
         let lines =
             std::iter::repeat_with(|| watch.line()).filter(|line| !line.starts_with("progress notify"));
         assert_eq!(Vec::from_iter(lines.take(3)), ["PUT", "app/key", "after"]);
+    });
+}
+
+#[test]
+fn a_go_client_is_told_its_progress_before_its_stream_ends() {
+    run_alone(async {
+        let member = start(&["--bcrypt-cost=4"]).await;
+        let root = add_users(&member, "app/").await;
+        let ann = Session::login(&member, "ann", PASSWORD).await;
+        let (mut ended, created) = watch_as_in_go(&ann, &["app/key", "open"], 0).await;
+        let (mut witness, _) = Watcher::open_by(&root, on("other")).await;
+        let last = revision(root.kv().put(put("other", "")).await.unwrap().get_ref().header.as_ref());
+        witness.events(1).await;
+        revoke(&root, "app/").await;
+        for created in created {
+            let progress = ended.message().await.unwrap().unwrap();
+            assert!(progress.events.is_empty() && !progress.canceled, "{progress:?}");
+            assert_eq!((progress.watch_id, revision(progress.header.as_ref())), (created.watch_id, last));
+        }
+        assert_eq!(ended.message().await.unwrap_err().code(), Code::Unavailable);
+    });
+}
+
+#[test]
+fn the_command_line_names_a_lost_permission() {
+    run_alone(async {
+        let member = start(&["--bcrypt-cost=4"]).await;
+        member.put("app/key", "before").await;
+        let root = add_users(&member, "app/").await;
+        let watch = Shell::ours(&member).with(&["--user=ann:pw"]).start(&["watch", "app/key", "--rev=1"]);
+        assert_eq!(watch.lines(3), ["PUT", "app/key", "before"]);
+        revoke(&root, "app/").await;
+        let (exit, _, errors) = watch.ended().await;
+        assert!(!exit.success() && errors.concat().contains(status::PERMISSION_DENIED.text()), "{errors:?}");
     });
 }

@@ -376,8 +376,8 @@ fn a_late_hub_checks_the_rules_before_queued_events_and_creations() {
         apply(member, Command::AuthChange(api::internal::AuthChange { change: Some(change) }));
     };
     let open = |name: Option<&str>, is_authenticated| {
-        let (stream, user) =
-            (state.watches.open(), WatchUser { name: name.map(Arc::from), is_authenticated });
+        let stream = state.watches.open();
+        let user = WatchUser { name: name.map(Arc::from), is_authenticated, ..WatchUser::default() };
         stream.create(WatchCreateRequest { key: "k".into(), ..Default::default() }, user);
         stream
     };

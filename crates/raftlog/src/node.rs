@@ -487,6 +487,12 @@ impl Node {
         committed.saturating_sub(self.inner.applied.borrow().map_or(0, |applied| applied.index))
     }
 
+    /// The number of bytes of snapshots that this member has received since it was opened. It grows during a transfer, while
+    /// the member applies no entries.
+    pub fn snapshot_bytes_received(&self) -> u64 {
+        self.inner.links.snapshot_bytes_received.load(Ordering::Relaxed)
+    }
+
     /// The metrics of the node.
     pub fn metrics(&self) -> Metrics {
         let log = self.inner.log.metrics();

@@ -9,9 +9,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Buf;
-use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
+use futures_util::{StreamExt, TryStreamExt as _};
 use http::request::Parts;
 use http::{HeaderMap, Request as HttpRequest, Response as HttpResponse};
 use http_body::Body as HttpBody;
@@ -561,7 +561,11 @@ impl PeerHandler {
         let incoming = incoming.map_err(|_| Status::aborted("another snapshot is being received"))?;
         let (term, mut newest) = (incoming.term(), self.offered_term.subscribe());
         let replaced = async move { drop(newest.wait_for(|newest| *newest > term).await) };
-        let pieces = pieces.take_until(replaced).boxed();
+        let links = Arc::clone(&self.links);
+        let count = move |piece: &SnapshotPiece| {
+            links.snapshot_bytes_received.fetch_add(piece.data.len() as u64, Ordering::Relaxed);
+        };
+        let pieces = pieces.inspect_ok(count).take_until(replaced).boxed();
         // The files are in use until this ends, even if the caller drops the call.
         let (links, installing) =
             (Arc::clone(&self.links), receive(self.raft.clone(), incoming, from, pieces));

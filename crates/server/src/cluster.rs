@@ -13,4 +13,5 @@ pub(crate) mod membership;
 pub(crate) mod peer;
 pub(crate) mod peer_client;
 pub(crate) mod publish;
+pub(crate) mod staleness;
 pub(crate) mod versions;

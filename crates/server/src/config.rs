@@ -268,7 +268,7 @@ pub struct Config {
     pub audit_reads: Vec<String>,
     /// The default keeps ten files of 100 MiB.
     pub audit_log_rotation: Option<LogRotation>,
-    /// The time without a leader after which all watch streams end. Zero means never, as in etcd.
+    /// All watch streams end when the member has not been known to be current for this time. Zero means never, as in etcd.
     pub watch_leaderless_timeout: Duration,
 }
 

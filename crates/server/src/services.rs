@@ -69,6 +69,7 @@ use crate::admission::{Admission, SMALL_BYTES};
 use crate::cluster::leaderless::Leaderless;
 use crate::cluster::membership::Membership;
 use crate::cluster::peer_client::PeerClient;
+use crate::cluster::staleness::Staleness;
 use crate::config::Config;
 use crate::grpc::body::UntilStopped;
 use crate::grpc::frame::Encoding;
@@ -115,8 +116,8 @@ pub(crate) struct GrpcServer {
     pub(crate) stopping: tokio::sync::watch::Receiver<bool>,
     /// Decides about calls that require a leader.
     pub(crate) leaderless: Leaderless,
-    /// `--watch-leaderless-timeout`.
-    pub(crate) watch_leaderless_timeout: Duration,
+    /// Ends the watches of a member that is not known to be current.
+    pub(crate) staleness: Arc<Staleness>,
     /// Whether gRPC's health service reports this member as serving.
     pub(crate) health: tokio::sync::watch::Sender<bool>,
     /// Closed when the last call has released this struct.

@@ -202,6 +202,8 @@ pub(crate) struct Links {
     known: Mutex<BTreeMap<u64, Known>>,
     pub(crate) snapshots_sent: Snapshots,
     pub(crate) snapshots_received: Snapshots,
+    /// The bytes of snapshot files that have arrived, also in transfers that failed.
+    pub(crate) snapshot_bytes_received: AtomicU64,
     /// The number of heartbeats that were sent too late.
     pub(crate) late_heartbeats: AtomicU64,
 }
@@ -228,6 +230,7 @@ impl Links {
             known: Mutex::default(),
             snapshots_sent: Snapshots::default(),
             snapshots_received: Snapshots::default(),
+            snapshot_bytes_received: AtomicU64::new(0),
             late_heartbeats: AtomicU64::new(0),
         };
         links.learn(None, &config.bootstrap);

@@ -36,6 +36,7 @@ async fn a_member_that_is_far_behind_receives_a_snapshot_and_then_entries() {
         }
     };
     soon("counting it", counted).await;
+    assert!(receiver.snapshot_bytes_received() > 0 && node.snapshot_bytes_received() == 0);
     let peer = node.metrics().peers[&slow].clone();
     assert!(peer.disconnects > 0 && peer.failures > 0, "{peer:?}");
     // No snapshot is written for an unreachable member.

@@ -63,20 +63,6 @@ impl Leaderless {
             std::future::pending::<()>().await;
         }
     }
-
-    /// Returns when there has been no leader for this time, and never if it is zero. The time before the call does not count.
-    pub(crate) async fn lasts(mut self, time: Duration) {
-        while !time.is_zero() && self.leadership.wait_for(|now| now.leader.is_none()).await.is_ok() {
-            let elected = self.leadership.wait_for(|now| now.leader.is_some());
-            match tokio::time::timeout(time, elected).await.map(|led| led.is_ok()) {
-                Ok(true) => {}
-                Ok(false) => break,
-                Err(_late) => return,
-            }
-        }
-        // There is no limit, or the member is stopping.
-        std::future::pending::<()>().await;
-    }
 }
 
 async fn count_timeouts(
@@ -155,23 +141,5 @@ mod tests {
             leadership.send_replace(led_by(Some(3)));
             sleep(TIMEOUT / 100).await;
         }
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn only_an_unbroken_time_without_a_leader_lasts_and_each_caller_gets_all_of_it() {
-        let (leadership, leaderless) = start();
-        let lasting = tokio::spawn(leaderless.clone().lasts(30 * TIMEOUT));
-        for leader in [Some(2), None, Some(3), None, Some(2), Some(3)] {
-            leadership.send_replace(led_by(leader));
-            sleep(29 * TIMEOUT).await;
-        }
-        assert!(!lasting.is_finished());
-        leadership.send_replace(led_by(None));
-        let lost = Instant::now();
-        lasting.await.unwrap();
-        assert_eq!(lost.elapsed(), 30 * TIMEOUT);
-        leaderless.clone().lasts(30 * TIMEOUT).await;
-        assert_eq!(lost.elapsed(), 60 * TIMEOUT);
-        assert!(timeout(1000 * TIMEOUT, leaderless.lasts(Duration::ZERO)).await.is_err());
     }
 }

@@ -19,7 +19,7 @@ use super::caller::Caller;
 use super::candidate::{self, Candidate, CreatedCandidate, created_at, op, pairs};
 use super::loopback::{Ended, LoopbackClient};
 use super::methods::Opened;
-use super::{GrpcServer, decode, encode, watch};
+use super::{GrpcServer, decode, encode};
 use crate::grpc::body::FutureFrames;
 use crate::grpc::{Failure, Framed, Messages};
 
@@ -119,7 +119,7 @@ pub(super) async fn observe(
         let followed = tokio::select! {
             biased;
             followed = Box::pin(observer.follow()) => followed,
-            () = watch::leaderless_timeout(&server) => Err(status::STOPPED.into()),
+            () = server.staleness.timed_out() => Err(status::STOPPED.into()),
         };
         followed.inspect_err(|failure| server.report_failure(&caller, api::Method::Observe, &raw, failure))
     })))

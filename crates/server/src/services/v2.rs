@@ -140,7 +140,7 @@ impl V2Client {
     /// leaves no call half done.
     pub(crate) fn stream(&self, lines: BoxStream<'static, Bytes>) -> Box<dyn Frames> {
         let this = self.clone();
-        let mut lines = lines.take_until(Box::pin(super::watch::leaderless_timeout(&self.server)));
+        let mut lines = lines.take_until(Box::pin(self.server.staleness.timed_out()));
         let frames = pieces::spawn(&self.server.admission, self.origin().connection, |client| async move {
             while let Some(line) = lines.next().await {
                 let line = this.hold(line);

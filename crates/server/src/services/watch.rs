@@ -31,8 +31,8 @@ struct WatchCall {
     /// Whether the client may send more requests. Events are sent even after it has closed its side of the
     /// stream.
     asking: bool,
-    /// `None` once it has completed.
-    leaderless: Option<BoxFuture<'static, ()>>,
+    /// Completes when the member has been [stale](crate::cluster::staleness) for too long, and is `None` after that.
+    stale: Option<BoxFuture<'static, ()>>,
     stream: Stream,
 }
 
@@ -43,14 +43,9 @@ pub(super) async fn open(server: &Arc<GrpcServer>, caller: &Caller, messages: &m
         messages: messages.take(),
         creating: None,
         asking: true,
-        leaderless: Some(leaderless_timeout(server).boxed()),
+        stale: Some(server.staleness.timed_out().boxed()),
         stream: server.member.watches.open(),
     }))
-}
-
-/// Completes when the member has had no leader for `--watch-leaderless-timeout`.
-pub(super) fn leaderless_timeout(server: &GrpcServer) -> impl Future<Output = ()> + use<> {
-    server.leaderless.clone().lasts(server.watch_leaderless_timeout)
 }
 
 impl WatchCall {
@@ -162,7 +157,7 @@ impl Frames for WatchCall {
         if let Err(failure) = self.take_requests(cx) {
             return Poll::Ready(Some(Err(failure)));
         }
-        if self.leaderless.take_if(|lasts| lasts.poll_unpin(cx).is_ready()).is_some() {
+        if self.stale.take_if(|stale| stale.poll_unpin(cx).is_ready()).is_some() {
             // It ends as if the member had stopped. After "no leader", Go's client would not reopen its watches.
             self.stream.end();
         }

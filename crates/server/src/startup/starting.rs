@@ -18,6 +18,7 @@ use crate::cluster::leaderless::Leaderless;
 use crate::cluster::membership::Membership;
 use crate::cluster::peer_client::PeerClient;
 use crate::cluster::publish;
+use crate::cluster::staleness::Staleness;
 use crate::cluster::versions;
 use crate::config::Config;
 use crate::error::{Error, Result};
@@ -248,6 +249,8 @@ impl Joined {
         let Self { config, member, node, membership, peer_client, .. } = self;
         let (leaderless, counting) = Leaderless::new(node.leadership(), config.election_timeout);
         server.tasks.spawn("time without a leader", counting);
+        let staleness = Arc::new(Staleness::new(config.watch_leaderless_timeout, config.election_timeout));
+        server.tasks.spawn("staleness", Arc::clone(&staleness).run(node.clone()));
         let (metrics, activity) = (Arc::new(GrpcMetrics::new(member.clock)), Arc::<Activity>::default());
         let recorded = Arc::clone(&activity).record(Arc::clone(&metrics), Arc::clone(member));
         server.tasks.spawn("activity", recorded);
@@ -288,7 +291,7 @@ impl Joined {
             admission,
             stopping,
             leaderless,
-            watch_leaderless_timeout: config.watch_leaderless_timeout,
+            staleness,
             health: watch::Sender::new(true),
             alive,
         })

@@ -1,16 +1,21 @@
-//! `--watch-leaderless-timeout`: the watches of a member that has lost the others.
+//! `--watch-leaderless-timeout`: the watches of a member that cannot keep up with the others.
+
+use std::time::Duration;
 
 use api::etcdserverpb as pb;
 use api::etcdserverpb::watch_request::RequestUnion;
 use api::status;
 use futures_util::{StreamExt as _, stream};
 
+use crate::e2e::network::Weather;
 use crate::e2e::{Cluster, Http, Member, Session, Shape, Shell, Watcher, eventually, put, revision};
 use crate::faults;
 
+const TIMEOUT: Duration = Duration::from_secs(4);
+
 async fn restart_with_timeout(cluster: &mut Cluster, number: usize) {
     cluster[number].stop("TERM").await;
-    cluster[number].add_flags(["--watch-leaderless-timeout=4s".to_owned(), "--enable-v2".to_owned()]);
+    cluster[number].add_flags([format!("--watch-leaderless-timeout={TIMEOUT:?}"), "--enable-v2".to_owned()]);
     cluster.launch(number).await;
 }
 
@@ -24,6 +29,26 @@ async fn compact_others(member: &Member) -> i64 {
     let last = revision(member.put("other", "2").await.header.as_ref());
     member.compact(last).await;
     last
+}
+
+/// Lets the links of a follower drop large packets, and writes a large value.
+async fn withhold_entries(cluster: &Cluster, follower: usize) {
+    for other in cluster.numbers().filter(|other| *other != follower) {
+        cluster.network().set_between(follower, other, Weather { piece_bytes_max: 1400, ..Weather::FINE });
+    }
+    let large = put("k", &"v".repeat(100_000));
+    eventually("a put", async || cluster[(follower + 1) % 3].kv().put(large.clone()).await.ok()).await;
+}
+
+/// Waits for the end of a stream whose client may resume it.
+async fn ends_without_events(mut watcher: Watcher) {
+    let end = loop {
+        match watcher.end().await {
+            Ok(progress) => assert!(progress.is_some_and(|next| next.events.is_empty() && !next.canceled)),
+            Err(end) => break end,
+        }
+    };
+    assert_eq!((end.code(), end.message()), (tonic::Code::Unavailable, status::STOPPED.text()));
 }
 
 faults! {
@@ -60,18 +85,17 @@ faults! {
     }
 
     /// The revision at which the watch began is compacted by then.
-    async fn the_command_line_resumes_a_quiet_watch_when_the_quorum_returns(cluster, Shape::calm()) {
-        restart_with_timeout(cluster, 0).await;
-        cluster[0].put("quiet", "first").await;
-        let watch = Shell::ours(&cluster[0]).start(&["watch", "quiet", "--rev=1"]);
+    async fn the_command_line_resumes_a_quiet_watch_when_its_member_catches_up(cluster, Shape::calm()) {
+        let follower = cluster.follower().await;
+        restart_with_timeout(cluster, follower).await;
+        cluster[follower].put("quiet", "first").await;
+        let watch = Shell::ours(&cluster[follower]).start(&["watch", "quiet", "--rev=1"]);
         assert_eq!(watch.lines(3), ["PUT", "quiet", "first"]);
-        let (mut witness, _) = Watcher::open(&cluster[0], of_key("quiet", 0)).await;
-        compact_others(&cluster[0]).await;
-        cluster.network().part(3, &[0]);
-        witness.next().await;
-        witness.end().await.unwrap_err();
+        compact_others(&cluster[follower]).await;
+        withhold_entries(cluster, follower).await;
+        assert!(watch.line().starts_with("progress notify"));
         cluster.network().heal();
-        eventually("a put", async || cluster[1].kv().put(put("quiet", "second")).await.ok()).await;
+        eventually("a put", async || cluster[follower].kv().put(put("quiet", "second")).await.ok()).await;
         let lines = std::iter::repeat_with(|| watch.line()).filter(|line| !line.starts_with("progress notify"));
         assert_eq!(Vec::from_iter(lines.take(3)), ["PUT", "quiet", "second"]);
     }
@@ -105,5 +129,37 @@ faults! {
         assert!(!Watcher::open_by(&session, of_key("k", 0)).await.1.canceled);
         let (_, refused) = Watcher::open_by(&session.showing("forged.99999"), of_key("k", 0)).await;
         assert!(refused.cancel_reason.ends_with(status::INVALID_AUTH_TOKEN.text()), "{refused:?}");
+    }
+
+    /// Regression: the heartbeats of a leader without a quorum resumed every few election timeouts, and restarted the timer.
+    async fn a_follower_beside_a_leader_without_a_quorum_ends_its_watches(cluster, Shape { members: 5, ..Shape::default() }) {
+        let follower = cluster.follower().await;
+        restart_with_timeout(cluster, follower).await;
+        let leader = cluster.leader().await;
+        let (watcher, _) = Watcher::open(&cluster[follower], of_key("k", 0)).await;
+        cluster.network().part(5, &[leader, follower]);
+        ends_without_events(watcher).await;
+    }
+
+    /// Regression: the member had a leader, so its watches stayed silent. It also gets read indexes, but cannot apply them.
+    async fn a_follower_that_gets_heartbeats_but_no_entries_ends_its_watches(cluster, Shape::calm()) {
+        let follower = cluster.follower().await;
+        restart_with_timeout(cluster, follower).await;
+        let (watcher, _) = Watcher::open(&cluster[follower], of_key("k", 0)).await;
+        withhold_entries(cluster, follower).await;
+        ends_without_events(watcher).await;
+    }
+
+    /// The timeout passes twice without a write, and twice during a pause.
+    async fn an_idle_cluster_and_a_paused_member_keep_their_watches(cluster) {
+        let follower = cluster.follower().await;
+        restart_with_timeout(cluster, follower).await;
+        let (mut watcher, _) = Watcher::open(&cluster[follower], of_key("k", 0)).await;
+        tokio::time::sleep(2 * TIMEOUT).await;
+        cluster[follower].signal("STOP");
+        tokio::time::sleep(2 * TIMEOUT).await;
+        cluster[follower].signal("CONT");
+        eventually("a put", async || cluster[follower].kv().put(put("k", "v")).await.ok()).await;
+        assert_eq!(watcher.next().await.events.len(), 1);
     }
 }

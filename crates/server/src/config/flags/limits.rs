@@ -37,8 +37,8 @@ pub(super) const FLAGS: &[Flag] = flags! {
         "Interval of progress notifications to idle watchers that asked for them (0: 10m; at least 100ms).";
     "watch-leaderless-timeout", Kind::Duration, "30s",
         [watch_leaderless_timeout: duration],
-        "End all watch streams after this time without a leader, so that clients move to another member \
-         (0: never; only in etcd-rs).";
+        "End all watch streams when the member has been cut off from the cluster's writes for this time, so that \
+         clients move to another member (0: never; only in etcd-rs).";
     "enable-grpc-gateway", Kind::Switch, "true", [enable_grpc_gateway: boolean],
         "Serve the API also as JSON over HTTP, under /v3/.";
     "enable-v2", Kind::Switch, "false", [enable_v2: boolean],

@@ -167,7 +167,9 @@ impl GrpcServer {
             Ok(GrpcResponse::One(frame))
                 if frame.len() >= SMALL_BYTES && reserves_memory(head.uri.path()) =>
             {
-                answer(Body::Stream(Box::new(pieces::leave(&self.admission, connection, frame))))
+                let frames = pieces::leave(&self.admission, connection, frame);
+                let is_write = is_write(head.uri.path(), messages.request());
+                answer(Body::Stream(Box::new(if is_write { frames.of_write() } else { frames })))
             }
             Ok(GrpcResponse::One(frame)) => answer(Body::Unary(Some(frame))),
             Err(failure) => failed(&failure),
@@ -349,6 +351,14 @@ impl GrpcServer {
         } else {
             format!("unknown service {service}")
         })
+    }
+}
+
+/// Whether a unary request may change the store.
+fn is_write(path: &str, request: &Bytes) -> bool {
+    match Method::from_path(path) {
+        Some(Method::Txn) => !state::nested_txn::decode(request).is_ok_and(|txn| check::read_only(&txn)),
+        method => method.is_some_and(Method::is_write),
     }
 }
 

@@ -28,11 +28,7 @@ pub(crate) const PIECE_BYTES: usize = 65_535;
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Starts to send one response.
-pub(crate) fn leave(
-    admission: &Arc<Admission>,
-    connection: ConnectionId,
-    frame: Bytes,
-) -> impl Frames + use<> {
+pub(crate) fn leave(admission: &Arc<Admission>, connection: ConnectionId, frame: Bytes) -> PieceFrames {
     spawn(admission, connection, |client| async move { client.send(frame).await })
 }
 
@@ -47,7 +43,7 @@ where
 {
     let admission = Arc::clone(admission);
     let responses = FutureFrames::new(|responses| start(PieceSender { admission, connection, responses }));
-    PieceFrames { responses, current: None }
+    PieceFrames { responses, current: None, has_written: false }
 }
 
 /// The task's side of a call.
@@ -181,6 +177,15 @@ impl Sending {
 pub(crate) struct PieceFrames {
     responses: FutureFrames<Response>,
     current: Option<Arc<Sending>>,
+    has_written: bool,
+}
+
+impl PieceFrames {
+    /// Marks the response of a request that may have changed the store. If it is aborted, the client gets `request timed
+    /// out`, whose outcome is unknown. `too many requests` would tell it that nothing has happened.
+    pub(crate) fn of_write(self) -> Self {
+        Self { has_written: true, ..self }
+    }
 }
 
 impl Frames for PieceFrames {
@@ -195,6 +200,11 @@ impl Frames for PieceFrames {
             match ready!(self.responses.poll_message(cx)) {
                 Some(Ok(Response::InPieces(sending))) => self.current = Some(sending),
                 Some(Ok(Response::Whole(frame))) => return Poll::Ready(Some(Ok(frame))),
+                Some(Err(failure))
+                    if self.has_written && failure == status::REQUEST_TOO_MANY_REQUESTS.into() =>
+                {
+                    return Poll::Ready(Some(Err(status::TIMEOUT.into())));
+                }
                 Some(Err(failure)) => return Poll::Ready(Some(Err(failure))),
                 None => return Poll::Ready(None),
             }

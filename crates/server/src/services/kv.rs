@@ -313,7 +313,9 @@ pub(super) async fn answer_delete(
             server.log_stats(Method::DeleteRange.path(), || caller.clone(), took, &raw, Ok(cutter.length()));
             let send =
                 |client: pieces::PieceSender| async move { client.forward(cutter.cut(prevs, share)).await };
-            Ok(GrpcResponse::Many(Box::new(pieces::spawn(&server.admission, caller.connection, send))))
+            Ok(GrpcResponse::Many(Box::new(
+                pieces::spawn(&server.admission, caller.connection, send).of_write(),
+            )))
         }
         Applied(other) => Err(mismatched(&other)),
     }

@@ -1,7 +1,10 @@
 //! A client that reads nothing does not delay the others.
 
 use api::etcdserverpb as pb;
+use api::etcdserverpb::request_op::Request;
+use api::status;
 use etcd_rs_server::{Config, Server};
+use futures_util::future::join_all;
 use prost::Message as _;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -148,7 +151,7 @@ async fn paused_exports_delay_no_page_and_outlast_a_compaction() {
     }
     let old = pb::RangeRequest { key: "s".into(), range_end: "t".into(), revision: 2, ..Default::default() };
     assert_eq!(other.call::<pb::RangeResponse>(RANGE, &old).await.unwrap().count, 1);
-    let success = vec![pb::RequestOp { request: Some(pb::request_op::Request::RequestRange(old)) }];
+    let success = vec![pb::RequestOp { request: Some(Request::RequestRange(old)) }];
     let txn = pb::TxnRequest { success, ..Default::default() };
     other.call::<pb::TxnResponse>("/etcdserverpb.KV/Txn", &txn).await.unwrap();
 
@@ -163,4 +166,48 @@ async fn paused_exports_delay_no_page_and_outlast_a_compaction() {
         assert!(kvs.len() == 12 && kvs.iter().all(|kv| kv.value == vec![7; MIB]));
     }
     server.shutdown().await.unwrap();
+}
+
+/// Leaves the response to a request unread until the member aborts it, and returns its status. The key `k` has this size.
+async fn aborted(method: &str, request: Vec<u8>, value_bytes: usize) -> common::Status {
+    let dir = tempfile::tempdir().unwrap();
+    let server = Server::start(Config { answer_bytes_max: Some(MIB), ..config(dir.path()) }).await.unwrap();
+    let paused = Client::connect(&server).await;
+    let other = Client::connect(&server).await;
+    put(&other, "k".into(), value_bytes).await;
+    put(&other, "other".into(), MIB).await;
+    let (response, mut send) = paused.open(common::post(&format!("/etcdserverpb.KV/{method}"))).await;
+    send.send_data(common::frame(&request), true).unwrap();
+    let unread = response.await.unwrap();
+    let get = pb::RangeRequest { key: "other".into(), ..Default::default() };
+    other.call::<pb::RangeResponse>(RANGE, &get).await.unwrap();
+    let (status, _) = common::finish(unread).await;
+    server.shutdown().await.unwrap();
+    status
+}
+
+/// Regression: the write had run, but failed with `too many requests`, which says that nothing has happened.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_aborted_response_leaves_the_outcome_of_a_write_unknown() {
+    let get = pb::RangeRequest { key: "k".into(), ..Default::default() };
+    let put = pb::PutRequest { key: "k".into(), prev_kv: true, ..Default::default() };
+    let delete = pb::DeleteRangeRequest { key: "k".into(), prev_kv: true, ..Default::default() };
+    let txn = |request| {
+        let success = vec![pb::RequestOp { request: Some(request) }];
+        pb::TxnRequest { success, ..Default::default() }.encode_to_vec()
+    };
+    let calls = [
+        ("Put", put.encode_to_vec(), MIB, status::TIMEOUT),
+        ("Txn", txn(Request::RequestPut(put)), MIB, status::TIMEOUT),
+        // Only the second of these responses is encoded while it is sent.
+        ("DeleteRange", delete.encode_to_vec(), MIB - 1000, status::TIMEOUT),
+        ("DeleteRange", delete.encode_to_vec(), MIB + 1000, status::TIMEOUT),
+        ("Range", get.encode_to_vec(), MIB, status::REQUEST_TOO_MANY_REQUESTS),
+        ("Txn", txn(Request::RequestRange(get)), MIB, status::REQUEST_TOO_MANY_REQUESTS),
+    ];
+    join_all(calls.map(|(method, request, value_bytes, expected)| async move {
+        let status = aborted(method, request, value_bytes).await;
+        assert!(status.is(expected), "{method}, {value_bytes} bytes: {status:?}");
+    }))
+    .await;
 }

@@ -33,6 +33,7 @@ use self::requests::Requests;
 use super::{console, respond, text};
 use crate::admission::{ConnectionId, Partial, SMALL_BYTES};
 use crate::grpc::{Body, Failure, Frames, Messages, PREFIX_BYTES, header, pieces};
+use crate::member::access_sampler::ClientName;
 use crate::services::{GrpcResponse, GrpcServer, Via, reserves_memory};
 use crate::transport::{CommonName, access};
 use crate::watch_hub::SharedLines;
@@ -74,7 +75,11 @@ pub(super) async fn serve(server: &Arc<GrpcServer>, request: Request<Incoming>) 
         None => Via::Json,
     });
     let accepts_names = is_console || server.certificate_login.over_json;
-    if !accepts_names && server.member.users.enabled() && head.extensions.get::<CommonName>().is_some() {
+    if !accepts_names
+        && server.member.users.enabled()
+        && let Some(CommonName(name)) = head.extensions.get()
+    {
+        log_named_certificate(server, method, &head, name);
         let why = "CommonName of client sending a request against gateway will be ignored and not used as expected\n";
         server.audit_refusal(&head, (&head.method, head.uri.path()), why.trim_end());
         return text(StatusCode::BAD_REQUEST, why);
@@ -96,6 +101,17 @@ pub(super) async fn serve(server: &Arc<GrpcServer>, request: Request<Incoming>) 
         upgrade.accept(move |io, memory| websocket::serve(server, method, head, io, memory));
     }
     response
+}
+
+/// Names the remedy in the log. The response keeps etcd's text, which names none.
+fn log_named_certificate(server: &GrpcServer, method: &MethodDescriptor, head: &Parts, name: &Arc<str>) {
+    let error = "a JSON client has a certificate with a common name; \
+                 start each member with --json-cert-auth to accept that name as the user";
+    server.member.refusals.denied(method.name(), error, || {
+        let address =
+            ::serve::Origin::of(&head.extensions).address.map(|address| address.ip().to_canonical());
+        (ClientName { user: Some(Arc::clone(name)), address }, head.uri.path().to_owned())
+    });
 }
 
 /// Serves a call whose headers are [converted](convert_headers).

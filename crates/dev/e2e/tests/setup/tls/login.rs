@@ -70,6 +70,27 @@ async fn without_the_flag_json_refuses_a_named_certificate_as_etcd_does() {
     }
 }
 
+/// Regression: Patroni failed on a cluster of `init`, and nothing named the flag.
+#[tokio::test]
+async fn the_log_names_the_flag_for_a_refused_certificate_at_a_bounded_rate() {
+    const REQUESTS: usize = 30;
+    let certificates = Certificates::make();
+    let server = start(&certificates, &[]).await;
+    certificates.named("patroni");
+    let list = || post(&server, &certificates, "patroni", "/v3/cluster/member/list", "", "{}");
+    assert!(list().contains("members"));
+    enable(&server, &certificates, "patroni");
+    assert_eq!(server.lines("--json-cert-auth"), [""; 0]);
+    for _ in 0..REQUESTS {
+        assert!(list().contains("CommonName of client"));
+    }
+    // This line follows all others.
+    assert!(!server.ask(&ours(), &certificates.known(), "get k --user=root:wrong").status.success());
+    eventually("the last line", async || server.lines("login failed").pop()).await;
+    let lines = server.lines("--json-cert-auth");
+    assert!((1..REQUESTS).contains(&lines.len()) && lines[0].contains("patroni"), "{lines:?}");
+}
+
 #[tokio::test]
 async fn a_certificate_names_the_user_over_json_unless_it_may_be_lent() {
     let certificates = Certificates::make();

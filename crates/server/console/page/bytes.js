@@ -40,21 +40,75 @@ export function toText(bytes) {
     }
 }
 
+/**
+ * Returns null if the bytes are not UTF-8, or have control characters other than tabs and line ends. A browser
+ * draws nothing for those.
+ * @param {Uint8Array} bytes
+ */
+export function toPlainText(bytes) {
+    const text = toText(bytes);
+    return text === null || /(?![\t\n\r])\p{Cc}/u.test(text) ? null : text;
+}
+
 /** Characters that are invisible, or change how the text around them is shown. */
 const HIDDEN = /[\p{Cc}\p{Cf}\p{Co}\p{Cn}\u2028\u2029]/gu;
+/** Characters that look like a blank or like nothing, and blanks that cannot be counted. */
+const BLANK = /(?! )[\p{Zs}\p{Default_Ignorable_Code_Point}]|^ | $| (?= )|(?<= ) /gu;
+/** An escape of a byte or a character. Any other backslash stands for itself. */
+const ESCAPE = /\\(x[\da-fA-F]{2}|u\{(?:10|[\da-fA-F])?[\da-fA-F]{1,4}\})/g;
+
+/** @param {string} character */
+function escapeOf(character) {
+    return character === " " ? "\\x20" : `\\u{${(character.codePointAt(0) ?? 0).toString(16)}}`;
+}
 
 /**
- * Bytes in one line, as people can tell them apart: hidden characters and bytes that are not UTF-8 are escaped.
+ * Bytes in one line. Hidden characters, bytes that are not UTF-8, and backslashes that look like an escape are escaped.
+ * @param {Uint8Array} bytes
+ */
+export function escaped(bytes) {
+    const text = toText(bytes);
+    if (text !== null) {
+        return text.replace(ESCAPE, "\\x5c$1").replace(HIDDEN, escapeOf);
+    }
+    return Array.from(bytes, (byte) => String.fromCharCode(byte))
+        .join("")
+        .replace(ESCAPE, "\\x5c$1")
+        .replace(/[^ -~]/g, (found) => `\\x${hex(found.charCodeAt(0))}`);
+}
+
+/**
+ * A key or another name, as people can tell it from all others: as `escaped`, and with visible blanks.
  * @param {Uint8Array} bytes
  */
 export function shown(bytes) {
-    const text = toText(bytes);
-    if (text === null) {
-        return Array.from(bytes, (byte) =>
-            byte >= 0x20 && byte < 0x7f ? String.fromCharCode(byte) : `\\x${hex(byte)}`,
-        ).join("");
-    }
-    return text.replace(HIDDEN, (found) => `\\u{${(found.codePointAt(0) ?? 0).toString(16)}}`);
+    return escaped(bytes).replace(BLANK, escapeOf);
+}
+
+/**
+ * The reverse of `shown`.
+ * @param {string} text
+ */
+export function fromShown(text) {
+    // Every second part is an escape without its backslash.
+    const parts = text.split(ESCAPE).map((part, at) => {
+        if (at % 2 === 0) {
+            return fromText(part);
+        }
+        const code = parseInt(part.replace(/^x|^u\{/, ""), 16);
+        return part.startsWith("x") ? [code] : fromText(String.fromCodePoint(code));
+    });
+    return new Uint8Array(parts.flatMap((part) => [...part]));
+}
+
+/**
+ * A line of a value, with escapes for its hidden characters and for the white space at its end.
+ * @param {string} line
+ */
+export function shownLine(line) {
+    const end = line.trimEnd().length;
+    const text = line.slice(0, end).replace(HIDDEN, (found) => (found === "\t" ? found : escapeOf(found)));
+    return text + Array.from(line.slice(end), escapeOf).join("");
 }
 
 /** @param {number} byte */

@@ -2,7 +2,7 @@
 // shows what they are now, and the user can confirm again.
 
 import { call, entry } from "./api.js";
-import { equal, fromText, range, shown, toBase64, toText } from "./bytes.js";
+import { equal, fromShown, fromText, range, toBase64, toPlainText, toText } from "./bytes.js";
 import { confirmChange } from "./confirm.js";
 import { bytesField, field, notify, Outdated } from "./dialog.js";
 import { h, name } from "./dom.js";
@@ -113,7 +113,7 @@ function unix(form) {
  * @param {Uint8Array} value
  */
 export function notEditable(value) {
-    const text = toText(value);
+    const text = toPlainText(value);
     if (text === null) {
         return "A binary value cannot be edited here.";
     }
@@ -190,15 +190,14 @@ export async function removePrefix(prefix) {
         prefix.length === 0
             ? ["These are all keys of the cluster."]
             : ["All keys that begin with ", name(prefix), " will be deleted."];
-    // The escapes of hidden characters can be typed.
-    const expected = prefix.length === 0 ? "all keys" : shown(prefix);
+    const expected = prefix.length === 0 ? fromText("all keys") : prefix;
     const label = prefix.length === 0 ? "Type “all keys” to confirm" : "Type the prefix to confirm";
     let deleted = "0";
     const isDone = await confirmChange({
         ...labels(count),
         danger: true,
         content: [h("p", {}, ...which), field(label, { name: "typed", autocapitalize: "off" })],
-        isReady: (form) => form.get("typed") === expected,
+        isReady: (form) => equal(fromShown(String(form.get("typed"))), expected),
         work: async (form) => {
             const noneIsNew = {
                 ...keys,

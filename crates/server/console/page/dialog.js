@@ -1,6 +1,6 @@
 // Asks before something is changed. The dialog element keeps the focus inside, and Escape closes it.
 
-import { fromText, shown } from "./bytes.js";
+import { fromShown, shown } from "./bytes.js";
 import { h, isSecondClick, present, problem } from "./dom.js";
 
 /** @typedef {import("./dom.js").Child} Child */
@@ -117,21 +117,14 @@ export function field(label, properties) {
 }
 
 /**
- * A field for a key or a prefix. It shows bytes that are not text as escapes, and keeps those bytes for as long as the
- * text begins as it did.
+ * A field for a key or a prefix. It shows and reads the escapes of names.
  * @param {string} label
  * @param {Uint8Array} bytes
  * @param {import("./dom.js").Properties} properties
  */
 export function bytesField(label, bytes, properties) {
-    const text = shown(bytes);
-    const element = field(label, { ...properties, value: text });
-    const read = () => {
-        const { value } = /** @type {HTMLInputElement} */ (element.control);
-        return value.startsWith(text)
-            ? new Uint8Array([...bytes, ...fromText(value.slice(text.length))])
-            : fromText(value);
-    };
+    const element = field(label, { ...properties, value: shown(bytes) });
+    const read = () => fromShown(/** @type {HTMLInputElement} */ (element.control).value);
     return { element, read };
 }
 

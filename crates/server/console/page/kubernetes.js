@@ -4,7 +4,7 @@
 // of ConfigMaps and Secrets, are shown by name. Other fields are shown by number, and their content decides whether
 // they are text, a message or bytes. `etcd-rs-ctl history` writes the same tree.
 
-import { hex, shown, startsWith, toText } from "./bytes.js";
+import { escaped as escapedBytes, hex, startsWith, toText } from "./bytes.js";
 import { fields, first } from "./fields.js";
 
 /** @typedef {import("./fields.js").Field} Field */
@@ -82,7 +82,7 @@ export function kubernetes(value) {
     }
     const meta = fields(first(object, 1));
     /** @param {Field[] | null} message @param {number} number */
-    const text = (message, number) => shown(first(message, number) ?? NONE);
+    const text = (message, number) => escapedBytes(first(message, number) ?? NONE);
     const [version, kind] = [text(type, 1), text(type, 2)];
     return {
         version,
@@ -155,7 +155,7 @@ class FieldTree {
     entry(depth, bytes) {
         const entry = fields(bytes);
         const key = first(entry, 1);
-        this.leaf(depth, key ? shown(key) : "?", key ? (first(entry, 2) ?? NONE) : bytes);
+        this.leaf(depth, key ? escapedBytes(key) : "?", key ? (first(entry, 2) ?? NONE) : bytes);
     }
 
     /**

@@ -1,9 +1,9 @@
 // Limits for the keys, bytes and history below a prefix.
 
 import { call } from "./api.js";
-import { equal, fromBase64, fromText, shown, toBase64 } from "./bytes.js";
+import { equal, fromBase64, shown, toBase64 } from "./bytes.js";
 import { confirmChange } from "./confirm.js";
-import { field, Outdated } from "./dialog.js";
+import { bytesField, field, Outdated } from "./dialog.js";
 import { gauge, h, name, table } from "./dom.js";
 import { offerToRoot } from "./rights.js";
 import { link } from "./route.js";
@@ -168,15 +168,13 @@ function set(known, quota) {
         show();
         return { element, show, read };
     });
+    const typed = bytesField("Prefix", new Uint8Array(), { name: "prefix", required: true });
     return confirmChange({
         title: quota.prefix ? "Change a quota" : "Set a quota",
         action: "Set",
-        content: [
-            known ? h("p", {}, name(known)) : field("Prefix", { name: "prefix", required: true }),
-            ...fields.map(({ element }) => element),
-        ],
-        work: async (form, closed) => {
-            const prefix = known ?? fromText(String(form.get("prefix")));
+        content: [known ? h("p", {}, name(known)) : typed.element, ...fields.map(({ element }) => element)],
+        work: async (_, closed) => {
+            const prefix = known ?? typed.read();
             const now = find(await list(closed), prefix);
             if (LIMITS.some(({ name }) => now[name] !== quota[name])) {
                 quota = now;

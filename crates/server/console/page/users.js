@@ -1,7 +1,7 @@
 // Users with their roles, and roles with their permissions, as far as the user may read them.
 
 import { ApiError, call, PERMISSION_DENIED, user } from "./api.js";
-import { equal, prefixEnd } from "./bytes.js";
+import { equal, fromText, prefixEnd, shown } from "./bytes.js";
 import { h, name, problem, table } from "./dom.js";
 import { isAuthEnabled, permissionsOfRole, rolesOfUser } from "./rights.js";
 import { link } from "./route.js";
@@ -33,8 +33,8 @@ export function users(root, _, signal) {
             refused = problem(error);
         }
         const rolesOf = await Promise.all(names.map((known) => rolesOfUser(known, signal)));
-        const shown = roles ?? rolesOf[0] ?? [];
-        const permissions = await Promise.all(shown.map((role) => permissionsOfRole(role, signal)));
+        const listed = roles ?? rolesOf[0] ?? [];
+        const permissions = await Promise.all(listed.map((role) => permissionsOfRole(role, signal)));
         return [
             !isEnabled && authIsOff(),
             refused,
@@ -46,20 +46,24 @@ export function users(root, _, signal) {
                           h(
                               "tr",
                               {},
-                              h("th", { scope: "row" }, h("bdi", {}, known)),
-                              h("td", {}, h("bdi", {}, rolesOf[at].join(", ") || "–")),
+                              h("th", { scope: "row" }, name(fromText(known))),
+                              h(
+                                  "td",
+                                  {},
+                                  h("bdi", {}, rolesOf[at].map(fromText).map(shown).join(", ") || "–"),
+                              ),
                           ),
                       ),
                       "Users",
                   ),
-            shown.length > 0 &&
+            listed.length > 0 &&
                 table(
                     ["Role", "Permissions"],
-                    shown.map((role, at) =>
+                    listed.map((role, at) =>
                         h(
                             "tr",
                             {},
-                            h("th", { scope: "row" }, h("bdi", {}, role)),
+                            h("th", { scope: "row" }, name(fromText(role))),
                             h("td", {}, rights(role, permissions[at])),
                         ),
                     ),

@@ -1,6 +1,6 @@
 // Shows a value as text, indented JSON, a tree of fields or bytes, or how it differs from another value.
 
-import { equal, hex, toText } from "./bytes.js";
+import { equal, hex, shownLine, toPlainText, toText } from "./bytes.js";
 import { diff } from "./diff.js";
 import { h } from "./dom.js";
 import { indented } from "./json.js";
@@ -19,7 +19,8 @@ let groups = 0;
  * @returns {Record<string, () => string>}
  */
 function forms(value) {
-    const text = toText(value);
+    const text = toPlainText(value);
+    const withControls = text === null ? toText(value) : null;
     const json = text === null ? null : indented(text);
     const object = kubernetes(value);
     return {
@@ -27,6 +28,8 @@ function forms(value) {
         ...(json !== null && { JSON: () => json }),
         ...(text !== null && { Text: () => text }),
         Hex: () => dump(value),
+        ...(withControls !== null &&
+            !object && { Escaped: () => withControls.split("\n").map(shownLine).join("\n") }),
     };
 }
 
@@ -35,7 +38,7 @@ function forms(value) {
  * @param {Uint8Array} value
  */
 function readable(value) {
-    const text = toText(value);
+    const text = toPlainText(value);
     return kubernetes(value)?.tree() ?? (text === null ? null : (indented(text) ?? text));
 }
 
@@ -119,7 +122,12 @@ export function showDifference(before, after, whole) {
     }
     const names = { "+": "added", "-": "removed", " ": "same", "…": "gap" };
     const lines = diff(old, now).map(({ mark, text }) =>
-        h("div", { class: names[mark] }, h("span", "sign", mark), h("bdi", {}, text)),
+        h(
+            "div",
+            { class: names[mark] },
+            h("span", "sign", mark),
+            h("bdi", {}, mark === " " ? text : shownLine(text)),
+        ),
     );
     const changed = h(
         "div",

@@ -1,6 +1,6 @@
 // Shows changes below a prefix as they happen.
 
-import { equal, range, shown, start, toBase64 } from "./bytes.js";
+import { equal, escaped, range, start, toBase64 } from "./bytes.js";
 import { bytesField } from "./dialog.js";
 import { h, name } from "./dom.js";
 import { Compacted, watch as events, Rewound } from "./events.js";
@@ -146,7 +146,7 @@ function row(change) {
         h(
             "td",
             "preview",
-            h("bdi", {}, object ? `${object.kind} ${object.name}`.slice(0, PREVIEW) : shown(part)),
+            h("bdi", {}, object ? `${object.kind} ${object.name}`.slice(0, PREVIEW) : escaped(part)),
             part.length < change.value.length && h("span", "quiet", ` … ${size(change.value.length)}`),
         ),
     );

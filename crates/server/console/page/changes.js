@@ -19,7 +19,8 @@ function tell() {
 }
 
 /**
- * Puts or deletes a key if its last change is the expected one. Otherwise returns the key as it is now.
+ * Puts or deletes a key if its last change is the expected one. Otherwise returns the key as it is now. A key that
+ * has the wanted state counts as done, because an earlier attempt without a response may have had this result.
  * @param {Uint8Array} bytes
  * @param {Entry | null} expected null for a key that does not exist
  * @param {Uint8Array | null} value null deletes the key
@@ -38,7 +39,8 @@ async function change(bytes, expected, value) {
     });
     tell();
     const kv = answer.responses[0].response_range?.kvs?.[0];
-    return { isDone: answer.succeeded ?? false, now: kv ? entry(kv) : null };
+    const now = kv ? entry(kv) : null;
+    return { isDone: answer.succeeded || (now && value ? equal(now.value, value) : !now && !value), now };
 }
 
 /**
@@ -50,18 +52,23 @@ function writer(key, expected) {
     /** @param {Uint8Array | null} value */
     return async (value) => {
         const { isDone, now } = await change(key, expected, value);
-        // An earlier attempt without a response may have had this result.
-        if (isDone || (now && value ? equal(now.value, value) : !now && !value)) {
+        if (isDone) {
             return;
         }
+        const losesLease = hasLease(expected) && !hasLease(now);
         expected = now;
         const conflict = `The key was ${now ? "changed" : "deleted"} in the meantime. Nothing was written.`;
         if (!now) {
-            throw new Outdated(`${conflict} Confirm again to create the key.`);
+            throw new Outdated(
+                losesLease
+                    ? `${conflict} Its lease may have ended. Confirm again to create the key without a lease.`
+                    : `${conflict} Confirm again to create the key.`,
+            );
         }
         const details = h(
             "div",
             "part",
+            value && losesLease && h("p", {}, "The key no longer has a lease, and will not expire."),
             h("h3", {}, `${value ? "Your change to" : "The value of"} revision ${now.revision}`),
             value ? showDifference(now.value, value, "before") : showValue(now.value),
         );
@@ -69,6 +76,11 @@ function writer(key, expected) {
             details,
         });
     };
+}
+
+/** @param {Entry | null} entry */
+function hasLease(entry) {
+    return entry !== null && entry.lease !== "0";
 }
 
 /** @param {string} value */
@@ -141,7 +153,12 @@ export async function restore(old, now) {
     const isDone = await confirmChange({
         title: `Restore the value of revision ${old.revision}?`,
         action: "Restore",
-        content: [h("p", {}, name(old.key))],
+        content: [
+            h("p", {}, name(old.key)),
+            hasLease(old) &&
+                !hasLease(now) &&
+                h("p", {}, "That revision had a lease. The restored key has none, and will not expire."),
+        ],
         work: () => write(old.value),
     });
     if (isDone) {
@@ -179,12 +196,12 @@ export async function removePrefix(prefix) {
         title: `Delete ${plural(count, "key")}?`,
         action: `Delete ${plural(count, "key")}`,
     });
-    // Without this choice, a client that keeps adding keys would prevent the deletion for ever.
+    // Without this choice, a client that keeps writing keys would prevent the deletion for ever.
     const details = h(
         "label",
         {},
         h("input", { type: "checkbox", name: "later" }),
-        " Also delete keys that are added from now on",
+        " Also delete keys that are added or changed from now on",
     );
     const which =
         prefix.length === 0
@@ -199,14 +216,14 @@ export async function removePrefix(prefix) {
         content: [h("p", {}, ...which), field(label, { name: "typed", autocapitalize: "off" })],
         isReady: (form) => equal(fromShown(String(form.get("typed"))), expected),
         work: async (form) => {
-            const noneIsNew = {
+            const noneIsNewer = {
                 ...keys,
-                target: "CREATE",
+                target: "MOD",
                 result: "LESS",
-                create_revision: String(counted + 1n),
+                mod_revision: String(counted + 1n),
             };
             const answer = await call("/v3/kv/txn", {
-                compare: form.has("later") ? [] : [noneIsNew],
+                compare: form.has("later") ? [] : [noneIsNewer],
                 success: [{ request_delete_range: keys }],
                 failure: [{ request_range: counting }],
             });
@@ -215,12 +232,12 @@ export async function removePrefix(prefix) {
             if (!answer.succeeded) {
                 counted = BigInt(answer.header.revision);
                 const now = { ...labels(response.response_range.count), details };
-                throw new Outdated("Keys were added in the meantime. Nothing was deleted.", now);
+                throw new Outdated("Keys were added or changed in the meantime. Nothing was deleted.", now);
             }
             deleted = response.response_delete_range.deleted ?? "0";
         },
     });
     if (isDone) {
-        notify(`Deleted ${plural(deleted, "key")}.`);
+        notify(deleted === "0" ? "The keys are deleted already." : `Deleted ${plural(deleted, "key")}.`);
     }
 }

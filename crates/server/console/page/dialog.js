@@ -1,4 +1,5 @@
-// Asks before something is changed. The dialog element keeps the focus inside, and Escape closes it.
+// Asks before something is changed. The dialog element keeps the focus inside, and Escape closes it, unless
+// that would discard a typed value.
 
 import { fromShown, shown } from "./bytes.js";
 import { h, isSecondClick, present, problem } from "./dom.js";
@@ -27,9 +28,10 @@ export class Outdated extends Error {
  * Shows a form in a dialog. `work` runs when it is confirmed; if it fails, the dialog stays and shows why.
  * It can be confirmed only while `isReady` accepts the form. Resolves to whether the work was done.
  * @param {Question} question
+ * @param {AbortSignal} [obsolete] closes the dialog
  * @returns {Promise<boolean>}
  */
-export function ask({ title, action, danger = false, content, isReady = () => true, work }) {
+export function ask({ title, action, danger = false, content, isReady = () => true, work }, obsolete) {
     const id = `dialog-title-${document.querySelectorAll("dialog").length}`;
     const heading = h("h2", { id }, title);
     const [outcome, details] = [h("div", "part"), h("div", "part")];
@@ -79,6 +81,8 @@ export function ask({ title, action, danger = false, content, isReady = () => tr
             update();
         }
     });
+    askBeforeDiscarding(dialog, closed.signal);
+    obsolete?.addEventListener("abort", () => dialog.close());
     document.body.append(dialog);
     dialog.showModal();
     return new Promise((resolve) =>
@@ -90,14 +94,45 @@ export function ask({ title, action, danger = false, content, isReady = () => tr
     );
 }
 
+/**
+ * Lets Escape ask for confirmation while a dialog has a value that the user has typed.
+ * @param {HTMLDialogElement} dialog
+ * @param {AbortSignal} closed
+ */
+function askBeforeDiscarding(dialog, closed) {
+    /** @param {Event} event */
+    const intercept = (event) => {
+        const isOnTop = Array.from(document.querySelectorAll("dialog[open]")).at(-1) === dialog;
+        if (isOnTop && hasTypedValue(dialog)) {
+            event.preventDefault();
+            const content = [h("p", {}, "The value that you have typed is not saved.")];
+            const work = async () => dialog.close();
+            ask({ title: "Discard your text?", action: "Discard", danger: true, content, work }, closed);
+        }
+    };
+    dialog.addEventListener("cancel", intercept);
+    // A browser lets a page prevent only the first of several `cancel` events in a row.
+    document.addEventListener(
+        "keydown",
+        (event) => event.key === "Escape" && !event.isComposing && intercept(event),
+        { signal: closed },
+    );
+}
+
+/** @param {ParentNode} root */
+function hasTypedValue(root) {
+    return Array.from(root.querySelectorAll("textarea")).some(
+        ({ value, defaultValue }) => value !== defaultValue,
+    );
+}
+
 export function hasDialog() {
     return document.querySelector("dialog[open]") !== null;
 }
 
 /** Closes the dialogs of a view that is left, unless that would discard a value that the user has typed. */
 export function closeDialogs() {
-    const values = Array.from(document.querySelectorAll("textarea"));
-    if (values.every(({ value, defaultValue }) => value === defaultValue)) {
+    if (!hasTypedValue(document)) {
         document.querySelectorAll("dialog").forEach((dialog) => dialog.close());
     }
 }

@@ -158,12 +158,8 @@ function set(known, quota) {
             if (input.value === input.defaultValue) {
                 return quota[limit.name] ?? "0";
             }
-            const text = input.value.trim() || "0";
-            const value = limit.isSize ? parseSize(text) : text;
-            if (value === null) {
-                throw new Error("Write the size as a number with a unit, such as 100 MiB.");
-            }
-            return String(value);
+            const text = input.value.trim();
+            return text === "" ? "0" : parseLimit(text, limit.isSize);
         };
         show();
         return { element, show, read };
@@ -175,19 +171,50 @@ function set(known, quota) {
         content: [known ? h("p", {}, name(known)) : typed.element, ...fields.map(({ element }) => element)],
         work: async (_, closed) => {
             const prefix = known ?? typed.read();
+            const wanted = fields.map(({ read }) => read());
             const now = find(await list(closed), prefix);
             if (LIMITS.some(({ name }) => now[name] !== quota[name])) {
+                // An earlier attempt without a response may have had this result.
+                if (LIMITS.every(({ name }, at) => (now[name] ?? "0") === wanted[at])) {
+                    return;
+                }
                 quota = now;
                 fields.forEach(({ show }) => show());
                 throw new Outdated(
                     `Nothing was set, because the prefix now has ${described(now)}. Check the form, and confirm again.`,
                 );
             }
-            const [bytes, keys, history_bytes] = fields.map(({ read }) => read());
+            if (wanted.every((limit) => limit === "0")) {
+                throw new Error("A quota needs at least one limit.");
+            }
+            const [bytes, keys, history_bytes] = wanted;
             const limits = { quota: { prefix: toBase64(prefix), bytes, keys }, history_bytes };
             await call("/etcdrs/v1/limits/set", { limits });
         },
     });
+}
+
+/**
+ * Returns a limit as the API wants it. The member would take a zero for no limit.
+ * @param {string} text
+ * @param {boolean} isSize
+ */
+function parseLimit(text, isSize) {
+    const value = isSize ? parseSize(text) : Number(text);
+    if (value === null) {
+        throw new Error("Write the size as a number with a unit, such as 100 MiB.");
+    }
+    if (value < 1) {
+        throw new Error(
+            `A limit must be at least 1 ${isSize ? "byte" : "key"}. For no limit, leave its field empty.`,
+        );
+    }
+    if (value >= 2 ** 63) {
+        throw new Error(
+            `The ${isSize ? "size" : "number of keys"} is too large. For no limit, leave its field empty.`,
+        );
+    }
+    return String(BigInt(value));
 }
 
 /** @param {Quota} quota */
@@ -207,6 +234,11 @@ function remove(prefix) {
         action: "Remove",
         danger: true,
         content: [h("p", {}, name(prefix))],
-        work: () => call("/etcdrs/v1/quota/remove", { prefix: toBase64(prefix) }),
+        work: async (_, closed) => {
+            // An earlier attempt without a response may have removed it.
+            if ((await list(closed)).some((quota) => equal(fromBase64(quota.prefix), prefix))) {
+                await call("/etcdrs/v1/quota/remove", { prefix: toBase64(prefix) });
+            }
+        },
     });
 }

@@ -1,6 +1,6 @@
 // What fills the store, now and in the history, and the cures: compaction and defragmentation.
 
-import { call } from "./api.js";
+import { ApiError, call, OUT_OF_RANGE } from "./api.js";
 import { fromBase64, fromText, parent, startsWith, toBase64 } from "./bytes.js";
 import { confirmChange } from "./confirm.js";
 import { notify } from "./dialog.js";
@@ -233,6 +233,7 @@ function row(child, total, kind) {
 
 async function compact() {
     const revision = (await call("/v3/maintenance/status")).header.revision;
+    let outcome = `Compacted the history up to revision ${revision}.`;
     const isDone = await confirmChange({
         title: `Compact the history up to revision ${revision}?`,
         action: "Compact",
@@ -244,10 +245,19 @@ async function compact() {
                 "Old values and deleted keys cannot be read or restored any more. Current values stay.",
             ),
         ],
-        work: () => call("/v3/kv/compaction", { revision, physical: true }),
+        work: () =>
+            call("/v3/kv/compaction", { revision, physical: true }).catch((error) => {
+                if (!(error instanceof ApiError && error.code === OUT_OF_RANGE)) {
+                    throw error;
+                }
+                if (error.message.includes("future revision")) {
+                    throw new Error("The cluster has returned to an older revision. Nothing was compacted.");
+                }
+                outcome = `The history is already compacted up to revision ${revision}.`;
+            }),
     });
     if (isDone) {
-        notify(`Compacted the history up to revision ${revision}.`);
+        notify(outcome);
     }
 }
 

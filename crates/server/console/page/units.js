@@ -42,13 +42,13 @@ export function exactSize(value) {
 }
 
 /**
- * Reads "10 MiB", "1.5GB" or "1000", as `etcd-rs-ctl quota set` does. Returns null for anything else.
+ * Reads "10 MiB", "1.5GB" or "1000", as `etcd-rs-ctl quota set` does. Returns whole bytes, or null for anything else.
  * @param {string} text
  */
 export function parseSize(text) {
     const parts = /^\s*([\d.]+)\s*([kmgtp]?)(i?)b?\s*$/i.exec(text);
     const value = Number(parts?.[1]);
-    if (!parts || !Number.isFinite(value)) {
+    if (!parts || Number.isNaN(value)) {
         return null;
     }
     return Math.round(value * (parts[3] ? 1024 : 1000) ** " kmgtp".indexOf(parts[2].toLowerCase() || " "));

@@ -56,6 +56,27 @@ export function present(children) {
 }
 
 /**
+ * Replaces the content of an element. The keyboard's focus moves to the same link or button in the new content.
+ * @param {Element} place
+ * @param {Child[]} children
+ */
+export function redraw(place, children) {
+    /** @param {Element} element */
+    const identity = (element) => element.getAttribute("href") ?? element.ariaLabel ?? element.textContent;
+    const focused = document.activeElement;
+    const hadFocus = focused?.matches("a, button") && place.contains(focused);
+    place.replaceChildren(...present(children));
+    if (focused && hadFocus) {
+        const candidates = /** @type {HTMLElement[]} */ (
+            Array.from(place.querySelectorAll(focused.localName))
+        );
+        const successor = candidates.find((element) => identity(element) === identity(focused));
+        // An element that needs a right is hidden until a promise has settled.
+        queueMicrotask(() => successor?.focus({ preventScroll: true }));
+    }
+}
+
+/**
  * A key, a prefix or other bytes in one line. Its direction cannot change that of the text around it. Of a very
  * long one, the start and the end are shown. The empty prefix is that of all keys.
  * @param {Uint8Array} bytes

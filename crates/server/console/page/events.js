@@ -116,6 +116,21 @@ export class KeyHistory {
     }
 
     /**
+     * Returns the changes before a revision that the key has had, and ends.
+     * @param {bigint} revision
+     * @param {AbortSignal} signal
+     * @returns {AsyncGenerator<Change>}
+     */
+    async *before(revision, signal) {
+        for await (const changes of this.changes(signal)) {
+            yield* changes.filter((change) => BigInt(change.revision) < revision);
+            if (this.next >= revision) {
+                return;
+            }
+        }
+    }
+
+    /**
      * Goes on after a compaction. What the key was then is the oldest state that can be read.
      * @param {string} revision
      * @param {AbortSignal} signal

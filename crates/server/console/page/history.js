@@ -1,30 +1,121 @@
 // The history of a key: a line for each revision, which opens to what it has changed.
 
-import { h, present } from "./dom.js";
+import { h, isSecondClick, present } from "./dom.js";
+import { KeyHistory } from "./events.js";
 import { offerToWriter, span } from "./rights.js";
-import { plural, size } from "./units.js";
+import { count, plural, size } from "./units.js";
 import { showDifference, showValue } from "./value.js";
+import { fill } from "./view.js";
 
 /** @typedef {import("./events.js").Change} Change */
 
-/** How many revisions the page keeps, and how many bytes of their values. */
+/** How many revisions the page keeps, and how many bytes of their values. Each request for older ones adds as many. */
 const KEPT = 500;
 const KEPT_BYTES = 64 * 1024 * 1024;
 
+/** The latest of a series of changes. */
+class LatestChanges {
+    /** @type {Change[]} Oldest first. */
+    changes = [];
+    bytes = 0;
+    /** How many older changes were dropped. */
+    dropped = 0;
+    /** @type {Change | undefined} The newest of the dropped changes. */
+    lastDropped;
+
+    /** @param {Change} change */
+    push(change) {
+        this.changes.push(change);
+        this.bytes += change.value.length;
+    }
+
+    /**
+     * Drops the oldest changes beyond the limits, and returns their number.
+     * @param {number} pages multiplies the limits
+     */
+    trim(pages) {
+        const before = this.dropped;
+        while (
+            this.changes.length > pages * KEPT ||
+            (this.bytes > pages * KEPT_BYTES && this.changes.length > 1)
+        ) {
+            this.lastDropped = this.changes.shift();
+            this.bytes -= this.lastDropped?.value.length ?? 0;
+            this.dropped++;
+        }
+        return this.dropped - before;
+    }
+
+    /** @param {LatestChanges} older all changes before the kept ones */
+    prepend(older) {
+        this.changes.unshift(...older.changes);
+        this.bytes += older.bytes;
+        this.dropped = older.dropped;
+        this.lastDropped = older.lastDropped;
+    }
+}
+
 /**
+ * @param {Uint8Array} key
  * @param {(change: Change) => unknown} restore writes an old value back
+ * @param {AbortSignal} signal
  */
-export function historyList(restore) {
+export function historyList(key, restore, signal) {
     const list = h("div", "history");
     const note = h("p", "quiet", "Reading the history…");
-    /** @type {Change | undefined} */
-    let last;
-    let known = 0;
-    /** @type {number[]} The sizes of the values in the list, oldest first. */
-    const sizes = [];
-    let bytes = 0;
+    const trouble = h("div", "part");
+    const latest = new LatestChanges();
+    let pages = 1;
+    let compacted = 0n;
+    let isLoading = false;
+
+    /** @param {string} revision before which the history is gone, as far as a watch has found */
+    const describe = (revision) => {
+        compacted = BigInt(revision) > compacted ? BigInt(revision) : compacted;
+        const { length } = latest.changes;
+        more.hidden = latest.dropped === 0;
+        note.textContent =
+            (latest.dropped > 0
+                ? `The latest ${count(length)} of ${plural(length + latest.dropped, "revision")}. `
+                : "") +
+            (compacted > 0n ? `Revisions before ${compacted} are compacted. ` : "") +
+            (length === 0 ? "The key has no revisions." : "");
+    };
+    // A watch runs only forwards, so it reads the history from its start again.
+    const loadOlder = async () => {
+        const history = new KeyHistory(key);
+        const older = new LatestChanges();
+        for await (const change of history.before(BigInt(latest.changes[0].revision), signal)) {
+            older.push(change);
+            older.trim(1);
+        }
+        const lines = older.changes.map((change, at) =>
+            revision(change, older.changes[at - 1] ?? older.lastDropped, restore),
+        );
+        list.append(...lines.reverse());
+        lines[0]?.querySelector("summary")?.focus();
+        latest.prepend(older);
+        pages++;
+        describe(history.compacted);
+        return [];
+    };
+    /** @param {Event} event */
+    const click = async (event) => {
+        if (!isLoading && !isSecondClick(event)) {
+            isLoading = true;
+            await fill(trouble, signal, loadOlder);
+            isLoading = false;
+        }
+    };
+    const more = h("button", { type: "button", hidden: true, click }, "Load older revisions");
     return {
-        element: h("section", { "aria-label": "History" }, h("h3", {}, "History"), list, note),
+        element: h(
+            "section",
+            { "aria-label": "History" },
+            h("h3", {}, "History"),
+            list,
+            h("div", "part", note, more, trouble),
+        ),
 
         /**
          * @param {Change[]} changes newer than all before
@@ -32,21 +123,14 @@ export function historyList(restore) {
          */
         add(changes, compacted) {
             for (const change of changes) {
-                list.prepend(revision(change, last, restore));
-                last = change;
-                known++;
-                bytes += change.value.length;
-                sizes.push(change.value.length);
-                while (sizes.length > KEPT || (bytes > KEPT_BYTES && sizes.length > 1)) {
-                    bytes -= sizes.shift() ?? 0;
+                list.prepend(revision(change, latest.changes.at(-1), restore));
+                latest.push(change);
+                // The revisions that are being loaded must join the oldest line without a gap.
+                for (let dropped = isLoading ? 0 : latest.trim(pages); dropped > 0; dropped--) {
                     list.lastElementChild?.remove();
                 }
             }
-            const older = compacted === "0" ? "" : `Revisions before ${compacted} are compacted. `;
-            note.textContent =
-                (known > sizes.length ? `The latest ${sizes.length} of ${plural(known, "revision")}. ` : "") +
-                older +
-                (known === 0 ? "The key has no revisions." : "");
+            describe(compacted);
         },
     };
 }

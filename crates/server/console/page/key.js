@@ -28,7 +28,7 @@ export function showKey(place, key, signal) {
     place.replaceChildren(title, trouble, current);
     title.focus({ preventScroll: true });
 
-    const list = historyList((old) => restore(old, now));
+    const list = historyList(key, (old) => restore(old, now), signal);
     const history = new KeyHistory(key);
     const follow = async () => {
         if (!current.hasChildNodes()) {

@@ -1,7 +1,7 @@
 // The leases with the time that they have left, and their keys.
 
 import { call } from "./api.js";
-import { fromBase64, toText } from "./bytes.js";
+import { compare, fromBase64, fromText, toText } from "./bytes.js";
 import { h, name, table } from "./dom.js";
 import { leaseName } from "./key.js";
 import { link } from "./route.js";
@@ -10,8 +10,8 @@ import { follow } from "./view.js";
 
 /** How many leases are shown at once; each takes a call. */
 const PAGE = 100;
-/** How many keys of a lease are shown. */
-const KEYS = 5;
+/** How many keys of a lease are shown in the list of all leases, and at once if it is chosen. */
+const KEYS = { listed: 5, chosen: 1000 };
 
 /** @typedef {{id: string, ttl: number, granted: number, keys: string[]}} Lease */
 
@@ -24,9 +24,13 @@ export function leases(root, parameters, signal) {
     const chosen = toText(parameters.get("id") ?? new Uint8Array());
     const content = h("div", "part", h("p", "quiet", "Reading…"));
     const more = h("button", { type: "button", hidden: true }, "Show more");
-    let shown = PAGE;
+    let pages = 1;
+    /** The table without its times. */
+    let drawn = "";
+    /** @type {Element[]} */
+    let rows = [];
     more.addEventListener("click", () => {
-        shown += PAGE;
+        pages++;
         more.disabled = true;
     });
     root.replaceChildren(h("h1", {}, "Leases"), content, more);
@@ -36,16 +40,27 @@ export function leases(root, parameters, signal) {
         2,
         async () => {
             const ids = await list(chosen, signal);
-            const first = await Promise.all(ids.slice(0, shown).map((id) => read(id, signal)));
+            const first = await Promise.all(ids.slice(0, pages * PAGE).map((id) => read(id, signal)));
             // A lease that has ended meanwhile has no time left.
-            return { all: ids.length, leases: first.filter((lease) => lease.ttl >= 0) };
+            return { all: ids.length, pages, leases: first.filter((lease) => lease.ttl >= 0) };
         },
-        ({ all, leases }) => {
-            more.hidden = all <= shown;
+        ({ all, pages, leases }) => {
+            const keysMax = chosen ? pages * KEYS.chosen : KEYS.listed;
+            more.hidden = chosen ? leases.every(({ keys }) => keys.length <= keysMax) : all <= pages * PAGE;
             more.disabled = false;
             if (leases.length === 0) {
                 return h("p", "quiet", chosen ? "This lease has ended." : "There are no leases.");
             }
+            // The times change at each refresh. The rest stays, and with it the focus and a selection.
+            const wanted = JSON.stringify([all, pages, leases.map((lease) => ({ ...lease, ttl: 0 }))]);
+            if (wanted === drawn && rows[0].isConnected) {
+                rows.forEach((row, at) =>
+                    row.querySelector(".left")?.replaceChildren(duration(leases[at].ttl)),
+                );
+                return null;
+            }
+            drawn = wanted;
+            rows = leases.map((lease) => row(lease, keysMax));
             return [
                 h(
                     "p",
@@ -54,7 +69,7 @@ export function leases(root, parameters, signal) {
                         ? h("a", { href: link("leases") }, "Show all leases")
                         : `${plural(all, "lease")}${all > leases.length ? `; ${count(leases.length)} are shown` : ""}.`,
                 ),
-                table(["Lease", "#Time left", "#Granted", "Keys"], leases.map(row), "Leases"),
+                table(["Lease", "#Time left", "#Granted", "Keys"], rows, "Leases"),
             ];
         },
     );
@@ -84,18 +99,24 @@ async function read(id, signal) {
         id,
         ttl: Number(answer.TTL ?? 0),
         granted: Number(answer.grantedTTL ?? 0),
-        keys: answer.keys ?? [],
+        // The member's order may differ from call to call.
+        keys: (answer.keys ?? []).toSorted(),
     };
 }
 
-/** @param {Lease} lease */
-function row(lease) {
-    const keys = lease.keys.slice(0, KEYS).map((key) => fromBase64(key));
+/**
+ * @param {Lease} lease
+ * @param {number} keysMax how many keys are shown
+ */
+function row(lease, keysMax) {
+    const keys = lease.keys.map(fromBase64).sort(compare).slice(0, keysMax);
+    const others = `and ${count(lease.keys.length - keys.length)} more`;
+    const href = link("leases", { id: fromText(leaseName(lease.id)) });
     return h(
         "tr",
         {},
         h("th", { scope: "row", class: "code" }, leaseName(lease.id)),
-        h("td", "number", duration(lease.ttl)),
+        h("td", "number left", duration(lease.ttl)),
         h("td", "number", duration(lease.granted)),
         h(
             "td",
@@ -104,7 +125,8 @@ function row(lease) {
                 "ul",
                 "plain",
                 ...keys.map((key) => h("li", {}, h("a", { href: link("keys", { key }) }, name(key)))),
-                lease.keys.length > KEYS && h("li", "quiet", `and ${count(lease.keys.length - KEYS)} more`),
+                lease.keys.length > keys.length &&
+                    h("li", "quiet", keysMax === KEYS.listed ? h("a", { href }, others) : others),
             ),
         ),
     );

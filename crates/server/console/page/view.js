@@ -1,7 +1,7 @@
 // Fills parts of the page with what the member answers, or with the text of its error.
 
 import { ApiError, needsLogin, unavailable } from "./api.js";
-import { h, present, problem } from "./dom.js";
+import { h, problem, redraw } from "./dom.js";
 import { pause, repeat } from "./repeat.js";
 import { timeOfDay } from "./units.js";
 
@@ -22,7 +22,7 @@ export async function fill(place, signal, work) {
     try {
         const children = await work();
         if (children !== null && !signal.aborted) {
-            place.replaceChildren(...present([children].flat()));
+            redraw(place, [children].flat());
         }
     } catch (error) {
         if (signal.aborted) {
@@ -136,7 +136,7 @@ export function part(draw) {
         const text = JSON.stringify(data);
         if (text !== last) {
             last = text;
-            place.replaceChildren(...present([draw(data)].flat()));
+            redraw(place, [draw(data)].flat());
         }
     };
     return { place, show };

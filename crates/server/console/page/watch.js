@@ -49,36 +49,45 @@ function logOf(prefix) {
  */
 export function watch(root, parameters, signal) {
     const prefix = parameters.get("in");
+    const isStopped = parameters.has("stopped");
     const input = bytesField("Prefix", prefix ?? new Uint8Array(), { name: "in", placeholder: "all keys" });
     const form = h(
         "form",
         "row",
         input.element,
         h("button", { type: "submit", class: "primary" }, prefix ? "Watch again" : "Watch"),
-        prefix && h("a", { class: "button", href: link("watch") }, "Stop"),
+        prefix &&
+            !isStopped &&
+            h(
+                "a",
+                { class: "button", href: link("watch", { in: prefix, stopped: new Uint8Array() }) },
+                "Stop",
+            ),
     );
     form.addEventListener("submit", (event) => {
         event.preventDefault();
         const next = input.read();
-        if (prefix && equal(next, prefix)) {
-            window.dispatchEvent(new HashChangeEvent("hashchange"));
-        } else {
+        if (!prefix || !equal(next, prefix)) {
             logs.delete(toBase64(next));
-            location.hash = link("watch", { in: next });
+        } else if (!isStopped) {
+            window.dispatchEvent(new HashChangeEvent("hashchange"));
+            return;
         }
+        location.hash = link("watch", { in: next });
     });
     root.replaceChildren(h("h1", {}, "Watch"), form);
     if (prefix) {
-        show(root, prefix, signal);
+        show(root, prefix, isStopped, signal);
     }
 }
 
 /**
  * @param {HTMLElement} root
  * @param {Uint8Array} prefix
+ * @param {boolean} isStopped
  * @param {AbortSignal} signal
  */
-function show(root, prefix, signal) {
+function show(root, prefix, isStopped, signal) {
     const status = h("p", { class: "quiet", role: "status" }, "Connecting…");
     const log = logOf(prefix);
     const { rows } = log;
@@ -94,6 +103,10 @@ function show(root, prefix, signal) {
         ),
     );
     root.append(status, table);
+    if (isStopped) {
+        status.textContent = `Stopped after ${plural(log.known, "change")}. “Watch again” resumes there.`;
+        return;
+    }
     /** @param {Element[]} added newest first */
     const add = (added) => {
         rows.prepend(...added);

@@ -13,7 +13,6 @@ const NO_LEADER = "RAFT NO LEADER";
 /** The gRPC codes on which the page acts. */
 export const UNKNOWN = 2;
 const DEADLINE_EXCEEDED = 4;
-export const PERMISSION_DENIED = 7;
 export const OUT_OF_RANGE = 11;
 export const UNAVAILABLE = 14;
 export const UNAUTHENTICATED = 16;
@@ -50,6 +49,14 @@ export function needsLogin(error) {
     return (
         error instanceof ApiError && (error.code === UNAUTHENTICATED || LOGIN_ERRORS.includes(error.message))
     );
+}
+
+/**
+ * Whether a call has failed because the user lacks a permission. A canceled watch may have only the text.
+ * @param {unknown} error
+ */
+export function isDenied(error) {
+    return error instanceof ApiError && error.message.endsWith("etcdserver: permission denied");
 }
 
 /** The name of the user who has logged in with a password, or else with the certificate; empty without one. */

@@ -1,6 +1,6 @@
 // The dialog of a change. It never lets a change look undone that may still take effect.
 
-import { ApiError, needsLogin } from "./api.js";
+import { ApiError, isDenied, needsLogin } from "./api.js";
 import { ask, notice, notify } from "./dialog.js";
 import { messageOf } from "./dom.js";
 import { loginDialog } from "./login.js";
@@ -30,7 +30,7 @@ export function confirmChange(question) {
             if (warning && error !== closed.reason) {
                 notify(isOpen ? messageOf(failure) : "The change was not made.", { stays: isOpen });
             }
-            throw failure;
+            throw isDenied(error) ? new Error("You have no permission to make this change.") : failure;
         } finally {
             closed.removeEventListener("abort", warn);
             warning?.remove();

@@ -1,6 +1,6 @@
 // The keys below a prefix, and a chosen key beside them.
 
-import { ApiError, PERMISSION_DENIED } from "./api.js";
+import { isDenied } from "./api.js";
 import { equal, fromText, parent, toText } from "./bytes.js";
 import { CHANGED, create, removePrefix } from "./changes.js";
 import { bytesField } from "./dialog.js";
@@ -116,8 +116,7 @@ function showList(root, listing, signal) {
         const open = AbortSignal.any([signal, reading.signal]);
         return fillWhenAvailable(content, open, () =>
             tree(listing, extent, to, open).catch(async (error) => {
-                const isDenied = error instanceof ApiError && error.code === PERMISSION_DENIED;
-                return (isDenied && (await permitted(prefix, to, open))) || Promise.reject(error);
+                return (isDenied(error) && (await permitted(prefix, to, open))) || Promise.reject(error);
             }),
         );
     };

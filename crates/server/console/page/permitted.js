@@ -1,15 +1,53 @@
-// The keys that a user may read, in place of a list that the user may not read.
+// The keys that a user may read, in place of a list or a view that the user may not read.
 
 import { call, user } from "./api.js";
 import { equal, fromBase64, prefixEnd, toBase64 } from "./bytes.js";
 import { h, name } from "./dom.js";
 import { prefixSpan, rights, span } from "./rights.js";
+import { link, parse } from "./route.js";
 import { count } from "./units.js";
 
 /** @typedef {import("./tree.js").Address} Address */
 
 /** How many keys of a range are listed. */
 const KEYS = 500;
+
+/** How many permissions a refusal links to. */
+const LINKS = 5;
+
+/**
+ * Says that the user lacks a permission, and links to what the user may read.
+ * @param {string} [what] the user may not see
+ */
+export async function refusal(what = "this") {
+    const all = new Uint8Array();
+    const permissions = (await rights()).within("READ", prefixSpan(all));
+    // These views exist for each prefix.
+    const { view } = parse(location.hash);
+    const target = ["space", "watch"].includes(view) ? view : "keys";
+    const links = permissions
+        .flatMap(({ key, end }) => {
+            if (end.length === 0) {
+                return [h("a", { href: link("keys", { key }) }, name(key))];
+            }
+            const prefix = equal(key, new Uint8Array(1)) && equal(key, end) ? all : key;
+            return equal(end, prefixEnd(prefix))
+                ? [h("a", { href: link(target, { in: prefix }) }, name(prefix))]
+                : [];
+        })
+        .slice(0, LINKS);
+    if (links.length < permissions.length) {
+        links.push(h("a", { href: link("keys") }, links.length > 0 ? "further keys" : "some ranges of keys"));
+    }
+    return h(
+        "p",
+        "refusal",
+        ...(user() ? ["The user ", h("bdi", {}, user())] : ["This client"]),
+        ` has no permission to see ${what}`,
+        ...links.flatMap((anchor, at) => [at === 0 ? ", but may read " : ", ", anchor]),
+        ".",
+    );
+}
 
 /**
  * Returns null if the user may read nothing below the prefix.

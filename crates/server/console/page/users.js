@@ -1,8 +1,9 @@
 // Users with their roles, and roles with their permissions, as far as the user may read them.
 
-import { ApiError, call, PERMISSION_DENIED, user } from "./api.js";
+import { call, isDenied, user } from "./api.js";
 import { equal, fromText, prefixEnd, shown } from "./bytes.js";
-import { h, name, problem, table } from "./dom.js";
+import { h, name, table } from "./dom.js";
+import { refusal } from "./permitted.js";
 import { isAuthEnabled, permissionsOfRole, rolesOfUser } from "./rights.js";
 import { link } from "./route.js";
 import { fillWhenAvailable } from "./view.js";
@@ -27,10 +28,10 @@ export function users(root, _, signal) {
             roles = (await call("/v3/auth/role/list", {}, signal)).roles ?? [];
         } catch (error) {
             // Everybody may read their own user and roles.
-            if (!user() || !(error instanceof ApiError && error.code === PERMISSION_DENIED)) {
+            if (!user() || !isDenied(error)) {
                 throw error;
             }
-            refused = problem(error);
+            refused = await refusal("other users");
         }
         const rolesOf = await Promise.all(names.map((known) => rolesOfUser(known, signal)));
         const listed = roles ?? rolesOf[0] ?? [];

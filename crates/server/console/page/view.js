@@ -1,7 +1,8 @@
 // Fills parts of the page with what the member answers, or with the text of its error.
 
-import { ApiError, needsLogin, unavailable } from "./api.js";
+import { ApiError, isDenied, needsLogin, unavailable } from "./api.js";
 import { h, problem, redraw } from "./dom.js";
+import { refusal } from "./permitted.js";
 import { pause, repeat } from "./repeat.js";
 import { timeOfDay } from "./units.js";
 
@@ -25,13 +26,17 @@ export async function fill(place, signal, work) {
             redraw(place, [children].flat());
         }
     } catch (error) {
+        const reason = isDenied(error) ? await refusal() : problem(error);
         if (signal.aborted) {
             return;
         }
         if (needsLogin(error)) {
             document.dispatchEvent(new Event("login"));
         }
-        place.replaceChildren(problem(error));
+        // A view that refreshes fails again and again.
+        if (place.textContent !== reason.textContent) {
+            place.replaceChildren(reason);
+        }
     }
 }
 

@@ -1,6 +1,6 @@
 // What fills the store, now and in the history, and the cures: compaction and defragmentation.
 
-import { ApiError, call, OUT_OF_RANGE } from "./api.js";
+import { ApiError, call, isDenied, OUT_OF_RANGE } from "./api.js";
 import { fromBase64, fromText, parent, startsWith, toBase64 } from "./bytes.js";
 import { confirmChange } from "./confirm.js";
 import { notify } from "./dialog.js";
@@ -12,9 +12,11 @@ import { fillWhenAvailable, follow } from "./view.js";
 
 /** @typedef {{prefix?: string, is_key?: boolean, keys?: string, bytes?: string, history_bytes?: string}} Space */
 
-/** @typedef {{header: {revision: string}, total?: Space, children?: Space[]}} Measurement */
+/** @typedef {{header: {revision: string}, total?: Space, children?: Space[], isKubernetes: boolean}} Measurement */
 
 const SLASH = fromText("/");
+/** kube-apiserver writes this key before each of its compactions. */
+const COMPACTION_KEY = fromText("compact_rev_key");
 /** As `etcd-rs-ctl du`, the page advises a compaction if the history has this size and is a quarter of all. */
 const ADVICE_BYTES = 64_000;
 /** How many entries the view shows at first, how many a click adds, and how many the member returns at most. */
@@ -129,7 +131,7 @@ export function spaceSummary(signal) {
  * @param {AbortSignal} signal
  * @returns {Promise<Measurement>}
  */
-function measure(prefix, depth, limit, signal) {
+async function measure(prefix, depth, limit, signal) {
     const request = {
         depth,
         limit,
@@ -139,7 +141,30 @@ function measure(prefix, depth, limit, signal) {
         // It needs no quorum.
         serializable: true,
     };
-    return call("/etcdrs/v1/space", request, signal);
+    const measurement = await call("/etcdrs/v1/space", request, signal);
+    return { ...measurement, isKubernetes: await isCompactedByKubernetes(signal) };
+}
+
+/**
+ * Returns false, too, if the user may not find out.
+ * @param {AbortSignal} [signal]
+ */
+async function isCompactedByKubernetes(signal) {
+    const request = { key: toBase64(COMPACTION_KEY), count_only: true, serializable: true };
+    const { count } = await call("/v3/kv/range", request, signal).catch((error) =>
+        isDenied(error) ? {} : Promise.reject(error),
+    );
+    return count !== undefined;
+}
+
+function kubernetesAdvice() {
+    return h(
+        "p",
+        {},
+        "Kubernetes compacts this store itself, and keeps up to ten minutes of history by default. Leave auto-compaction off. To keep less, lower kube-apiserver's ",
+        h("code", {}, "--etcd-compaction-interval"),
+        ".",
+    );
 }
 
 /** @param {() => void} measureAgain */
@@ -164,7 +189,7 @@ function whole(space) {
  * @param {Space[]} deeper the largest entries of the next level; its prefixes are shown below their parents
  * @param {import("./dom.js").Child} more leads to the entries that are left out
  */
-function show({ header, total = {}, children = [] }, deeper, more) {
+function show({ header, total = {}, children = [], isKubernetes }, deeper, more) {
     /** @param {Space} child */
     const rows = (child) => {
         const prefix = fromBase64(child.prefix);
@@ -195,15 +220,17 @@ function show({ header, total = {}, children = [] }, deeper, more) {
             h(
                 "div",
                 "alarm warning",
-                h(
-                    "p",
-                    {},
-                    `A compaction frees ${size(history)} of ${size(whole(total))}: `,
-                    h("code", {}, `etcd-rs-ctl compaction ${header.revision}`),
-                    ". With ",
-                    h("code", {}, "--auto-compaction-retention"),
-                    " the members compact regularly.",
-                ),
+                isKubernetes
+                    ? kubernetesAdvice()
+                    : h(
+                          "p",
+                          {},
+                          `A compaction frees ${size(history)} of ${size(whole(total))}: `,
+                          h("code", {}, `etcd-rs-ctl compaction ${header.revision}`),
+                          ". With ",
+                          h("code", {}, "--auto-compaction-retention"),
+                          " the members compact regularly.",
+                      ),
             ),
         children.length > 0 && table(heads, children.flatMap(rows), "Largest prefixes"),
         leftOut(whole) > 0 &&
@@ -244,6 +271,7 @@ async function compact() {
                 {},
                 "Old values and deleted keys cannot be read or restored any more. Current values stay.",
             ),
+            (await isCompactedByKubernetes()) && kubernetesAdvice(),
         ],
         work: () =>
             call("/v3/kv/compaction", { revision, physical: true }).catch((error) => {

@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 use std::{fmt, io};
 
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::tcp::{ReadHalf, WriteHalf};
+use tokio::io::{AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+use tokio::net::tcp::ReadHalf;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 
@@ -21,6 +21,8 @@ use crate::flags::GatewayOptions;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The time between attempts to reach members again if the options set none, as in etcd.
 const RETRY_DELAY: Duration = Duration::from_secs(5 * 60);
+/// What one direction of a connection holds while its receiver stalls. A connection stays below 128 KiB with both.
+const BUFFER_BYTES: usize = 56 * 1024;
 
 /// A running gateway. Dropping it closes all its connections.
 #[derive(Debug)]
@@ -82,20 +84,15 @@ async fn forward(mut client: TcpStream, members: Arc<Endpoints>) {
     }
 }
 
-/// Copies one direction until it ends. Unlike tokio's `copy`, it has a buffer only while data flows, which grows with
-/// the flow.
-async fn copy(mut from: ReadHalf<'_>, mut to: WriteHalf<'_>) -> io::Result<()> {
-    const BUFFER_BYTES_MIN: usize = 64 * 1024;
-    const BUFFER_BYTES_MAX: usize = 1024 * 1024;
-    let mut capacity = BUFFER_BYTES_MIN;
+/// Copies one direction until it ends. Unlike tokio's `copy`, it has a buffer only while data flows.
+async fn copy(mut from: ReadHalf<'_>, mut to: impl AsyncWrite + Unpin) -> io::Result<()> {
     loop {
         from.readable().await?;
-        let mut buffer = Vec::with_capacity(capacity);
+        let mut buffer = Vec::with_capacity(BUFFER_BYTES);
         if from.read_buf(&mut buffer).await? == 0 {
             return to.shutdown().await;
         }
         to.write_all(&buffer).await?;
-        capacity = (2 * buffer.len()).next_power_of_two().clamp(BUFFER_BYTES_MIN, BUFFER_BYTES_MAX);
     }
 }
 
@@ -250,6 +247,9 @@ fn address(endpoint: &str) -> Result<String> {
 
 #[cfg(test)]
 mod tests {
+    use std::pin::Pin;
+    use std::task::{Context, Poll};
+
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
     use super::*;
@@ -307,6 +307,39 @@ mod tests {
         let (answer, sent) = tokio::join!(ask(&gateway), answer);
         sent.unwrap();
         assert_eq!(answer, "back");
+    }
+
+    /// Records the size of each write. A receiver that stalls leaves such a write in the gateway's memory.
+    struct WriteSizes(Vec<usize>);
+
+    impl AsyncWrite for WriteSizes {
+        fn poll_write(
+            mut self: Pin<&mut Self>,
+            _: &mut Context<'_>,
+            bytes: &[u8],
+        ) -> Poll<io::Result<usize>> {
+            self.0.push(bytes.len());
+            Poll::Ready(Ok(bytes.len()))
+        }
+
+        fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+            Poll::Ready(Ok(()))
+        }
+
+        fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+            Poll::Ready(Ok(()))
+        }
+    }
+
+    /// Regression: a client that stalled in a large response held 1 MiB.
+    #[tokio::test]
+    async fn a_fast_sender_fills_only_a_small_buffer() {
+        let response = vec![0; 16 << 20].leak();
+        let mut member = TcpStream::connect(server(response).await).await.unwrap();
+        let mut sizes = WriteSizes(Vec::new());
+        copy(member.split().0, &mut sizes).await.unwrap();
+        assert_eq!(sizes.0.iter().sum::<usize>(), 16 << 20);
+        assert!(sizes.0.iter().all(|size| *size < 64 * 1024), "{:?}", sizes.0.iter().max());
     }
 
     fn members(all: &[(u16, u16)]) -> Endpoints {

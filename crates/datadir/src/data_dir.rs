@@ -403,23 +403,47 @@ pub fn private_dir(path: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Rejects a missing directory whose name includes a comment. systemd and Docker keep the comment of the line
-/// `ETCD_DATA_DIR=DIR # comment`, so the member would serve an empty store beside its data. After a closing quote, systemd
-/// drops the blank before the `#`.
+/// The characters that begin a comment in an environment file.
+const COMMENT_SIGNS: [char; 2] = ['#', ';'];
+
+/// Rejects a missing directory whose name includes a comment. systemd and Docker keep a comment behind the value in an
+/// environment file, so the member would serve an empty store beside its data.
+///
+/// | line | systemd | Docker |
+/// |---|---|---|
+/// | `ETCD_DATA_DIR=DIR ; text` | `DIR ; text` | `DIR ; text` |
+/// | `ETCD_DATA_DIR="DIR" #text` | `DIR#text` | `"DIR" #text` |
 ///
 /// # Errors
-/// The name of `path`, or of a missing parent, has a `#` and white space.
+/// The name of `path`, or of a missing parent, seems to include a comment.
 pub fn check_no_comment(path: &Path) -> Result<()> {
-    let mut names = missing_dirs(path).filter_map(Path::file_name).map(|name| name.to_string_lossy());
-    if !names.any(|name| name.contains('#') && name.contains(char::is_whitespace)) {
+    let Some((dir, start)) = missing_dirs(path).filter_map(|dir| Some((dir, before_comment(dir)?))).last()
+    else {
         return Ok(());
-    }
-    let path = path.to_string_lossy();
+    };
     Err(Error::DataDir(format!(
-        "the directory \"{}#...\" does not exist, and its name seems to include a comment. Move the comment of that \
+        "the directory \"{}...\" does not exist, and its name seems to include a comment. Move the comment of that \
          setting to a line of its own. If the name is right, create the directory",
-        path.split('#').next().unwrap_or_default()
+        dir.with_file_name(start).display()
     )))
+}
+
+/// The name of a directory up to what seems to be a comment, if it has one.
+fn before_comment(dir: &Path) -> Option<&str> {
+    let name = dir.file_name()?.to_str()?;
+    // `DIR // text` has this form, and `"DIR" text` from Docker the second.
+    if name.ends_with(char::is_whitespace) || name.starts_with(['"', '\'']) {
+        return name.split(COMMENT_SIGNS).next()?.split_inclusive(char::is_whitespace).next();
+    }
+    let has_gap = name.contains(char::is_whitespace);
+    name.match_indices(COMMENT_SIGNS).find_map(|(at, _)| {
+        // `member#1` is an ordinary name, unless `member` exists. A comment behind a member's name comes before the
+        // extension of its default directory.
+        let meant = dir.with_file_name(&name[..at]);
+        let by_name = dir.with_file_name(format!("{}.etcd", &name[..at]));
+        let has_default_name = dir.extension().is_some_and(|extension| extension == "etcd");
+        (has_gap || at == 0 || meant.is_dir() || (has_default_name && by_name.is_dir())).then(|| &name[..=at])
+    })
 }
 
 /// The directory and its parents, as far as they do not exist.
@@ -475,6 +499,38 @@ mod tests {
         fs::create_dir(dir.path().join("disk #2")).unwrap();
         for name in ["disk #2", "disk #2/new", "member#1", "two words"] {
             DataDir::open(&dir.path().join(name)).unwrap();
+        }
+    }
+
+    /// Regression: `"DIR" #text` and `DIR ; text` opened a new, empty store.
+    #[test]
+    fn each_form_of_a_comment_is_refused_but_not_quoted() {
+        let dir = tempfile::tempdir().unwrap();
+        for name in ["data", "odd#1", "node1.etcd"] {
+            fs::create_dir(dir.path().join(name)).unwrap();
+        }
+        for name in [
+            "data#marker",
+            "data;marker",
+            "data;",
+            "data/#marker",
+            "data#see/marker",
+            "odd#1#marker",
+            "node1#marker.etcd",
+            "new ; marker",
+            "new; marker",
+            "new // marker",
+            "\"new\"#marker",
+            "'/new' marker",
+        ] {
+            let refused = check_no_comment(&dir.path().join(name)).unwrap_err().to_string();
+            assert!(
+                refused.contains("seems to include a comment") && !refused.contains("marker"),
+                "{refused}"
+            );
+        }
+        for name in ["new#1", "new;1", "odd#1", "odd#2", "node1#2", "data copy", "ann's data"] {
+            assert!(check_no_comment(&dir.path().join(name)).is_ok(), "{name}");
         }
     }
 

@@ -34,6 +34,7 @@ mod tls;
 mod traces;
 mod value;
 
+use std::ffi::OsString;
 use std::io::Write as _;
 use std::net::{IpAddr, Ipv4Addr, UdpSocket};
 use std::path::PathBuf;
@@ -117,7 +118,7 @@ pub fn settings_from(
 
 /// The arguments of this process. `std::env::args` would panic with the text of an invalid one.
 fn arguments() -> Result<Vec<String>, Refusal> {
-    let decode = |(number, argument): (usize, std::ffi::OsString)| {
+    let decode = |(number, argument): (usize, OsString)| {
         argument.into_string().map_err(|_| Refusal::usage(format!("argument {number} is not UTF-8 text")))
     };
     std::env::args_os().enumerate().skip(1).map(decode).collect()
@@ -125,12 +126,24 @@ fn arguments() -> Result<Vec<String>, Refusal> {
 
 /// The `ETCD_*` variables of this process.
 fn environment() -> Result<Vec<(String, String)>, Refusal> {
-    let named = std::env::vars_os().map(|(name, value)| (name.to_string_lossy().into_owned(), value));
-    let decode = |(name, value): (String, std::ffi::OsString)| match value.into_string() {
+    select_variables(std::env::vars_os())
+}
+
+fn select_variables(
+    all: impl Iterator<Item = (OsString, OsString)>,
+) -> Result<Vec<(String, String)>, Refusal> {
+    let named: Vec<_> = all.map(|(name, value)| (name.to_string_lossy().into_owned(), value)).collect();
+    // The first variable of the file may be a password, or belong to another program.
+    if let Some((name, _)) =
+        named.iter().find(|(_, value)| secrets::has_lines_after_carriage_returns(&value.to_string_lossy()))
+    {
+        return Err(Refusal::startup(format!("the value of {name} {}", secrets::CARRIAGE_RETURNS)));
+    }
+    let decode = |(name, value): (String, OsString)| match value.into_string() {
         Ok(value) => Ok((name, value)),
         Err(_) => Err(Refusal::startup(format!("the value of {name} is not UTF-8 text"))),
     };
-    named.filter(|(name, _)| name.starts_with("ETCD_")).map(decode).collect()
+    named.into_iter().filter(|(name, _)| name.starts_with("ETCD_")).map(decode).collect()
 }
 
 enum Parsed {

@@ -43,6 +43,16 @@ pub(super) fn shown(flag: &str, value: &str) -> String {
     }
 }
 
+/// What is wrong with a value for which [`has_lines_after_carriage_returns`] is true.
+pub(super) const CARRIAGE_RETURNS: &str =
+    "includes the next lines of an environment file whose lines end with CR; save that file with LF";
+
+/// Whether a value includes further settings. A shell and Docker do not take CR alone for a line end, so the first variable
+/// of such a file gets all others.
+pub(super) fn has_lines_after_carriage_returns(value: &str) -> bool {
+    value.split('\r').skip(1).any(|line| !line.starts_with('\n') && line.trim_start().starts_with("ETCD_"))
+}
+
 /// Rejects a value that has got a secret by mistake, because later errors quote paths and names.
 ///
 /// # Errors
@@ -56,6 +66,9 @@ pub(super) fn check(flag: &str, value: &str) -> Result<(), String> {
         || (flag == "backup-key-file" && value.split_whitespace().any(is_hex_key))
     {
         return Err("has a key or a certificate; give the path of its file".to_owned());
+    }
+    if has_lines_after_carriage_returns(value) {
+        return Err(CARRIAGE_RETURNS.to_owned());
     }
     if value.lines().skip(1).any(|line| line.contains("ETCD_")) {
         return Err("includes the next lines of an environment file; close its quotes".to_owned());

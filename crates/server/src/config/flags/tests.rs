@@ -150,6 +150,24 @@ fn every_variable_has_the_same_effect_with_white_space_or_quotes_around_it() {
     }
 }
 
+/// Regression: a shell or Docker passed a file with CR line ends as one variable, and the member started with defaults.
+#[test]
+fn a_variable_with_the_further_lines_of_its_file_is_refused() {
+    let select = |name: &str, value: &str| select_variables([(name.into(), value.into())].into_iter());
+    let lines = "marker\r# The data.\rETCD_DATA_DIR=/data\r";
+    for name in ["ETCD_NAME", "ETCD_DISCOVERY_PASSWORD", "ETCD_UNKNOWN", "GOMAXPROCS"] {
+        let refused = select(name, lines).unwrap_err().text;
+        assert!(
+            refused.contains(name) && refused.contains("end with CR") && !refused.contains("marker"),
+            "{refused}"
+        );
+    }
+    assert!(run(&[], &[("ETCD_NAME", lines)]).unwrap_err().text.contains("end with CR"));
+    for (name, value) in [("ETCD_NAME", "a\r"), ("SCRIPT", "set -a\r\nETCD_NAME=a\r\n"), ("PS1", "\r$ ")] {
+        assert!(select(name, value).is_ok(), "{name}");
+    }
+}
+
 #[test]
 fn a_password_loses_only_its_line_ending() {
     let mut config = Config::default();

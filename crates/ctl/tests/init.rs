@@ -234,9 +234,11 @@ fn the_script_of_an_earlier_release_is_replaced_unless_it_was_edited() {
         ["a/install", "b/install", "c/install"].map(|name| workstation.read(name)).each_ref(),
         [&current, &current, &scripts[2]]
     );
-    workstation.write("c/install", include_str!("init/install-0.1.6"));
-    assert_eq!(workstation.init("prod").1, "");
-    assert_eq!(workstation.read("c/install"), current);
+    for released in [include_str!("init/install-0.1.6"), include_str!("init/install-0.2.0")] {
+        workstation.write("c/install", released);
+        assert_eq!(workstation.init("prod").1, "");
+        assert_eq!(workstation.read("c/install"), current);
+    }
 }
 
 #[test]
@@ -596,6 +598,32 @@ fn line_ends_and_permissions_from_git_or_zip_are_no_edits() {
     }
 }
 
+/// Regression: with CR alone as the line end, `init` took a whole file for the comment in its first line.
+#[test]
+fn a_carriage_return_ends_a_line_of_settings() {
+    let workstation = Workstation::with_cluster("--backup s3://bucket/prod");
+    let backup = workstation.read("a/etcd-rs-backup.env");
+    workstation.edit("cluster.env", "1GiB", "2GiB");
+    for name in ["cluster.env", "backup.env", "b/etcd-rs.env"] {
+        workstation.edit(name, "\n", "\r");
+    }
+    assert_eq!(workstation.init("prod").1, "");
+    assert_eq!(workstation.read("a/etcd-rs-backup.env"), backup);
+    for member in ["a", "b"] {
+        assert_eq!(workstation.setting(member, "MEMORY_LIMIT_BYTES"), "2GiB");
+        assert_eq!(workstation.setting(member, "AUTO_COMPACTION_RETENTION"), "1h");
+    }
+}
+
+#[test]
+fn a_comment_that_would_continue_over_a_setting_is_refused() {
+    let workstation = Workstation::with_cluster("");
+    workstation.append("cluster.env", "#ETCD_CORS=a,\\\n#b\nETCD_METRICS=extensive");
+    assert_eq!(workstation.init("prod").1, "");
+    workstation.append("cluster.env", "# Was D:\\wal\\\nETCD_WAL_DIR=/wal");
+    workstation.expect_refusal("prod", "ends with a backslash");
+}
+
 #[test]
 fn a_member_moves_to_a_new_address_and_leaves_with_its_directory() {
     let workstation = Workstation::with_cluster("--backup /nonexistent/backups");
@@ -671,6 +699,8 @@ fn a_mistaken_line_is_named_but_not_quoted() {
         ["the comment in line N ", "line N is neither", "the variable in line N."];
     for (name, line, cause) in [
         ("cluster.env", "ETCD_WAL_DIR=/marker # own disk", comment),
+        ("cluster.env", "ETCD_WAL_DIR=\"/marker\"#disk", comment),
+        ("cluster.env", "ETCD_WAL_DIR=/marker; own disk", comment),
         ("backup.env", "BACKUP_FLAGS='--retention=30d' # marker", comment),
         ("root/bucket.env", "AWS_REGION=marker # near", comment),
         ("b/bucket.env", "AWS_REGION=marker # near", comment),

@@ -67,7 +67,7 @@ impl ServiceTarget {
 
     fn is_hidden(&self, process: &Process, name: &str) -> bool {
         let assignments =
-            self.other_settings.lines().filter(|line| !line.trim_start().starts_with(['#', ';']));
+            self.other_settings.split(['\r', '\n']).filter(|line| !line.trim_start().starts_with(['#', ';']));
         let mut words = assignments.flat_map(|line| line.split([' ', '"']));
         process.environment.is_empty()
             || words.any(|word| word.split_once('=').is_some_and(|it| it.0 == name))

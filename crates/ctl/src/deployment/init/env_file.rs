@@ -33,9 +33,10 @@ pub(super) struct MergedFile {
 }
 
 /// All assignments in their order. A line may begin with `export`, which only a shell understands.
+/// A line ends with LF, CRLF or CR.
 pub(crate) fn assignments(text: &str) -> Vec<Assignment<'_>> {
     let (mut found, mut start, mut previous) = (Vec::new(), 0, 0);
-    while let Some(line) = text[start..].split_inclusive('\n').next() {
+    while let Some(line) = text[start..].split_inclusive(['\r', '\n']).next() {
         let name = line.split_once('=').map(|(before, _)| (before.len(), variable(before)));
         let Some((equals, Some(name))) = name else {
             start += line.len();
@@ -138,10 +139,12 @@ fn read_value(text: &str) -> (String, usize, bool) {
     let (mut value, mut letters) = (String::new(), text.chars());
     // Quotes count only before the first unquoted letter. Blanks count only between unquoted letters.
     let (mut quote, mut blanks) = (None, None::<String>);
-    let (mut follows_blank, mut has_comment) = (false, false);
+    let mut follows_gap = false;
+    let mut has_comment = false;
     while let Some(letter) = letters.next() {
-        has_comment |= follows_blank && ['#', ';'].contains(&letter);
-        follows_blank = quote.is_none() && [' ', '\t'].contains(&letter);
+        let precedes_blank = quote.is_none() && letters.as_str().starts_with([' ', '\t']);
+        has_comment |= (follows_gap || precedes_blank) && ['#', ';'].contains(&letter);
+        follows_gap = quote.map_or([' ', '\t'].contains(&letter), |open| letter == open);
         match (quote, letter) {
             (Some(open), _) if letter == open => quote = None,
             (Some('"'), '\\') => match letters.next() {
@@ -150,13 +153,14 @@ fn read_value(text: &str) -> (String, usize, bool) {
                 Some(other) => value.extend(['\\', other]),
             },
             (Some(_), _) => value.push(letter),
-            (None, '\n') => break,
+            (None, '\r') if letters.as_str().starts_with('\n') => {}
+            (None, '\r' | '\n') => break,
             (None, '"' | '\'') if blanks.is_none() => quote = Some(letter),
-            (None, ' ' | '\t' | '\r') => blanks.iter_mut().for_each(|blanks| blanks.push(letter)),
+            (None, ' ' | '\t') => blanks.iter_mut().for_each(|blanks| blanks.push(letter)),
             (None, _) => {
                 value.extend(blanks.replace(String::new()));
                 value.extend(if letter == '\\' {
-                    letters.next().filter(|it| *it != '\n')
+                    letters.next().filter(|next| !['\r', '\n'].contains(next))
                 } else {
                     Some(letter)
                 });
@@ -189,6 +193,10 @@ mod tests {
     fn this_parser_and_bucket_awk_read_the_values_that_systemd_reads() {
         for (text, value) in [
             ("AWS_A=plain\r\n", "plain"),
+            // Regression: with CR alone as the line end, the whole file was one comment.
+            ("# About A.\rAWS_A=first\rAWS_A=a\\\rb \r;AWS_A=no\r", "ab"),
+            ("AWS_A='a\rb'\r#\r", "a\rb"),
+            ("AWS_A=a\\\r\nb\r\n", "a"),
             ("AWS_A=pa$word&true;`id` # 'a' ", "pa$word&true;`id` # 'a'"),
             (" AWS_A = \"$(id) \\\" \\n\"\r\n", "$(id) \" \\n"),
             ("AWS_A='a\\\nAWS_B=b'\"'\"\n", "a\\\nAWS_B=b'"),
@@ -203,6 +211,7 @@ mod tests {
         // systemd ignores such a line. `install` removes the word from the credentials, as `bucket.awk` does.
         assert_eq!(values("export AWS_A=1"), BTreeMap::new());
         assert_eq!(exported("sh", "export AWS_A=1"), "1\n");
+        assert_eq!(exported("sh", "# About A.\rexport AWS_A=1\r"), "1\n");
     }
 
     #[test]
@@ -216,11 +225,23 @@ mod tests {
     }
 
     #[test]
-    fn only_an_unquoted_sign_after_a_blank_looks_like_a_comment() {
-        for text in ["A=1 # a", "A=1\t#a", "A='1' # a", "A= # a", "A=1 ; a"] {
+    fn only_an_unquoted_sign_beside_a_blank_or_after_a_quote_looks_like_a_comment() {
+        for text in [
+            "A=1 # a",
+            "A=1\t#a",
+            "A='1' # a",
+            "A= # a",
+            "A=1 ; a",
+            "A=1; a",
+            "A=1# a",
+            "A='1'#a",
+            "A=\"1\";",
+        ] {
             assert!(assignments(text)[0].has_comment, "{text:?}");
         }
-        for text in ["A=1#a", "A=#a", "A='1 # a'", "A=\"1 # a\"", "A=1\\ #a", "A=1 \n# a", "A=a;b"] {
+        for text in
+            ["A=1#a", "A=#a", "A='1 # a'", "A=\"1 # a\"", "A=1\\ #a", "A=1 \n# a", "A=1 \r# a", "A=a;b;"]
+        {
             assert!(!assignments(text)[0].has_comment, "{text:?}");
         }
     }
@@ -229,6 +250,7 @@ mod tests {
     fn a_derived_value_changes_and_the_edits_around_it_stay() {
         let found = merged("# Mine.\r\nA='1'\r\nB=7\r\nC=1", "# About A.\nA=2\nB=1\n");
         assert_eq!(found, ("# Mine.\r\nA=2\nB=7\r\nC=1".to_owned(), String::new()));
+        assert_eq!(merged("# Mine.\rA=1\rB=7\r", "A=2\nB=1\n").0, "# Mine.\rA=2\nB=7\r");
         assert_eq!(merged("A=0\nB=1\nA=1\n", "B=1\n").0, "B=1\n");
     }
 

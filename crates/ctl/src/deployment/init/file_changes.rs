@@ -59,12 +59,12 @@ impl FileChanges {
         }
     }
 
-    /// The [clean text](clean_text) of a file.
+    /// The [clean text](clean_text) of a file. CR alone ends a line, too, as for systemd.
     pub(super) fn read_text(&self, name: &str) -> Outcome<Option<String>> {
         let Some(bytes) = self.read(name)? else { return Ok(None) };
         let text = str::from_utf8(&bytes).ok().filter(|text| !text.contains('\0'));
         let text = text.ok_or_else(|| self.invalid(name, "this is not UTF-8 text; save it as UTF-8"))?;
-        Ok(Some(clean_text(text.trim_start_matches('\u{feff}'))))
+        Ok(Some(clean_text(text.trim_start_matches('\u{feff}')).replace('\r', "\n")))
     }
 
     /// The files in a subdirectory, without the leftovers that `install` skips, too.

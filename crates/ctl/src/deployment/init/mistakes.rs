@@ -77,6 +77,13 @@ impl DirectoryUpdate {
             );
             self.report_mistake(file, &cause, is_new)?;
         }
+        if assignment.introduction.ends_with("\\\n") {
+            let cause = format!(
+                "the comment above line {line} ends with a backslash, so systemd before version 254 skips that line. \
+                 Remove the backslash"
+            );
+            self.report_mistake(file, &cause, is_new)?;
+        }
         Ok(())
     }
 

@@ -40,11 +40,12 @@ use crate::failure::{Failure, Outcome};
 use crate::output::err_line;
 
 /// Each release that changes [`INSTALL`] changes this line in it, and adds the earlier script's SHA-256 hash below.
-const INSTALL_VERSION: &str = "# This is the script of etcd-rs 0.2.0.";
-const RELEASED_INSTALLS: [&str; 3] = [
+const INSTALL_VERSION: &str = "# This is the script of etcd-rs 0.3.0.";
+const RELEASED_INSTALLS: [&str; 4] = [
     "86a79e403a4e7a2d4cc3ca23786fdd6bb58e147e6a83db3e2b63078fb35135a4",
     "7dfcbe38d9a944c402277a121b71f25e1937091560c396f76d26c33fd453d167",
     "0dc798231402e0463dc1234df70d3398d9af5eb31af99c95a352b00bd95c4e5e",
+    "e019b5ed7d01161163581768b24572fb9ca93524abef6b37cdf050f984c67304",
 ];
 
 /// A CA, and the name of its files without the extension.

@@ -61,6 +61,22 @@ refuses staging/node1 'ETCD_INITIAL_CLUSTER_TOKEN differs'
 etcd-rs-utl init prod node2=127.0.0.3
 refuses prod/node2 'ETCD_NAME differs'
 
+# Regression: with CR alone as the line end, the host's settings passed for a comment, and were replaced.
+cp $etc/etcd-rs.env installed
+{ echo '# Ours.' && cat installed; } | tr '\n' '\r' >$etc/etcd-rs.env
+refuses staging/node1 'ETCD_INITIAL_CLUSTER_TOKEN differs'
+cp installed $etc/etcd-rs.env
+cp -r prod/node1 with-cr
+tr '\n' '\r' <installed >with-cr/etcd-rs.env
+deploy with-cr
+cmp installed $etc/etcd-rs.env
+
+# Regression: a comment behind a directory named another, empty directory.
+for line in 'ETCD_DATA_DIR="/data" #SSD' 'ETCD_WAL_DIR=/wal ; SSD'; do
+    { cat installed && echo "$line"; } >with-cr/etcd-rs.env
+    refuses with-cr "the comment behind ${line%%=*} in"
+done
+
 # A member that the site already runs beside a switched one still gets its changes.
 touch $drop_ins/zz-etcd-rs.conf
 

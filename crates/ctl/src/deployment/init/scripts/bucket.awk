@@ -2,7 +2,6 @@
 # part of a value is expanded or run. It exports only the variables of the clouds, of proxies and of TLS.
 
 {
-    sub(/^export +/, "")
     text = text $0 "\n"
 }
 
@@ -43,7 +42,7 @@ END {
         if (take("[#;][^\r\n]*") != "") continue
         name = take("[^=\r\n]+")
         if (take("=") == "") continue
-        sub(/[ \t]+$/, "", name)
+        gsub(/^export +|[ \t]+$/, "", name)
         count = split(read_value(), parts, "'")
         if (name !~ /^((AWS|AZURE|GOOGLE|SSL)_[A-Z0-9_]+|[A-Z]+_PROXY|[a-z]+_proxy)$/) continue
         quoted = ""

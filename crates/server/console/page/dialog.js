@@ -81,7 +81,7 @@ export function ask({ title, action, danger = false, content, isReady = () => tr
             update();
         }
     });
-    askBeforeDiscarding(dialog, closed.signal);
+    handleEscape(dialog, closed.signal);
     obsolete?.addEventListener("abort", () => dialog.close());
     document.body.append(dialog);
     dialog.showModal();
@@ -95,28 +95,36 @@ export function ask({ title, action, danger = false, content, isReady = () => tr
 }
 
 /**
- * Lets Escape ask for confirmation while a dialog has a value that the user has typed.
+ * Lets Escape close the topmost dialog, or ask for confirmation if it has a value that the user has typed.
  * @param {HTMLDialogElement} dialog
  * @param {AbortSignal} closed
  */
-function askBeforeDiscarding(dialog, closed) {
+function handleEscape(dialog, closed) {
+    const close = async () => dialog.close();
     /** @param {Event} event */
-    const intercept = (event) => {
-        const isOnTop = Array.from(document.querySelectorAll("dialog[open]")).at(-1) === dialog;
-        if (isOnTop && hasTypedValue(dialog)) {
-            event.preventDefault();
+    const leave = (event) => {
+        event.preventDefault();
+        if (hasTypedValue(dialog)) {
             const content = [h("p", {}, "The value that you have typed is not saved.")];
-            const work = async () => dialog.close();
-            ask({ title: "Discard your text?", action: "Discard", danger: true, content, work }, closed);
+            ask(
+                { title: "Discard your text?", action: "Discard", danger: true, content, work: close },
+                closed,
+            );
+        } else {
+            close();
         }
     };
-    dialog.addEventListener("cancel", intercept);
-    // A browser lets a page prevent only the first of several `cancel` events in a row.
-    document.addEventListener(
-        "keydown",
-        (event) => event.key === "Escape" && !event.isComposing && intercept(event),
-        { signal: closed },
-    );
+    // A phone's Back gesture causes this event.
+    dialog.addEventListener("cancel", (event) => event.cancelable && leave(event));
+    // The browser's own handling of repeated Escapes cannot be prevented, and may close several dialogs at once.
+    /** @param {KeyboardEvent} event */
+    const press = (event) => {
+        const isOnTop = Array.from(document.querySelectorAll("dialog[open]")).at(-1) === dialog;
+        if (event.key === "Escape" && !event.isComposing && isOnTop) {
+            leave(event);
+        }
+    };
+    document.addEventListener("keydown", press, { signal: closed });
 }
 
 /** @param {ParentNode} root */

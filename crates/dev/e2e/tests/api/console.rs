@@ -4,7 +4,9 @@ mod browser;
 mod certificate;
 mod changes;
 mod diagnosis;
+mod escapes;
 mod lasting_faults;
+mod long_lists;
 mod recovery;
 mod rights;
 
@@ -332,12 +334,12 @@ fn a_user_logs_in_and_sees_what_the_user_may_read() {
 
         page.fill("Prefix", "secret").await;
         page.click("Open").await;
-        page.sees("etcdserver: permission denied").await;
+        page.sees("The user ann has no permission to see this, but may read app/.").await;
         page.run("location.hash = '#watch?in=secret'", json!([])).await.unwrap();
         page.becomes(
             "the reason",
-            "return document.querySelector('.problem')?.innerText === arguments[0]",
-            "etcdserver: permission denied",
+            "return document.querySelector('[role=status] .refusal')?.innerText === arguments[0]",
+            "The user ann has no permission to see this, but may read app/.",
         )
         .await;
         page.click("Users").await;

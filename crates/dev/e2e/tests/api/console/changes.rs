@@ -1,5 +1,6 @@
 //! A dialog changes only what it has shown, and does not hide a change that may still take effect.
 
+use api::etcdserverpb::PutRequest;
 use e2e::{Shell, run_alone};
 use serde_json::json;
 
@@ -7,11 +8,12 @@ use super::browser::Browser;
 use super::{start, value};
 use etcd_rs_e2e as e2e;
 
+const KEYS: &str = "Number of keys";
+const SIZE: &str = "Size, such as 100 MiB";
+
 /// Regression: Limit opened a blank form, and Set removed the prefix's other limits. The dialog stayed after Back.
 #[test]
 fn a_quota_keeps_the_limits_that_the_user_has_not_edited() {
-    const KEYS: &str = "Number of keys";
-    const SIZE: &str = "Size, such as 100 MiB";
     run_alone(async {
         let member = start(&["--console-write"]).await;
         let ctl = |line: &str| Shell::ours(&member).says(&line.split(' ').collect::<Vec<_>>());
@@ -125,13 +127,16 @@ fn a_dialog_that_is_overtaken_asks_again() {
             page.fill("Type the prefix to confirm", "a/").await;
             member.put("a/2", "").await;
             page.double_click("Delete 1 key").await;
-            page.sees("Keys were added in the meantime. Nothing was deleted.").await;
+            page.sees("Keys were added or changed in the meantime. Nothing was deleted.").await;
             assert!(value(&member, "a/1").await.is_some());
-            // A new value of a counted key and a key outside the prefix are no obstacles.
+            // Regression: it deleted a value that was written after the question.
             member.put("a/1", "changed").await;
+            page.double_click("Delete 2 keys").await;
+            assert_eq!(value(&member, "a/1").await.as_deref(), Some("changed"));
+            // A key outside the prefix is no obstacle.
             member.put(&format!("b/{is_writer_busy}"), "").await;
             if is_writer_busy {
-                page.click("Also delete keys that are added from now on").await;
+                page.click("Also delete keys that are added or changed from now on").await;
                 member.put("a/3", "").await;
             }
             page.click("Delete 2 keys").await;
@@ -139,6 +144,133 @@ fn a_dialog_that_is_overtaken_asks_again() {
         }
         let markup = page.run("return document.querySelectorAll('i').length", json!([])).await;
         assert_eq!(markup, Ok(json!(0)));
+        page.has_no_errors().await;
+    });
+}
+
+/// Regression: a size below one byte removed its limit, and a huge one got an error of the JSON decoder.
+#[test]
+fn a_limit_that_the_member_cannot_have_is_refused() {
+    run_alone(async {
+        let member = start(&["--console-write"]).await;
+        let ctl = |line: &str| Shell::ours(&member).says(&line.split(' ').collect::<Vec<_>>());
+        ctl("quota set /app/ 1MiB --keys 3000");
+        let before = ctl("quota list");
+        let page = Browser::open(&member, "#quotas").await;
+        for (size, keys, reason) in [
+            ("0.4", "3000", "A limit must be at least 1 byte."),
+            ("1 MiB", "0", "A limit must be at least 1 key."),
+            ("9000 PiB", "3000", "The size is too large."),
+            ("1 MiB", "9223372036854775808", "The number of keys is too large."),
+            ("", "", "A quota needs at least one limit."),
+        ] {
+            page.click("Change").await;
+            page.fill(SIZE, size).await;
+            page.fill(KEYS, keys).await;
+            page.click("Set").await;
+            page.sees(reason).await;
+            page.click("Cancel").await;
+            page.has_no_dialog().await;
+        }
+        assert_eq!(ctl("quota list"), before);
+        page.click("Change").await;
+        page.fill(SIZE, "0.5 KiB").await;
+        page.click("Set").await;
+        page.sees("0 B of 512 B").await;
+        page.has_no_errors().await;
+    });
+}
+
+/// Confirms a dialog, loses the response to the call of this path, and confirms again.
+async fn confirm_twice(page: &Browser, action: &str, path: &str) {
+    let lose = "
+        const [send, lost] = [fetch, arguments[0]];
+        fetch = async (path, options) => {
+            const response = await send(path, options);
+            if (!path.endsWith(lost)) return response;
+            fetch = send;
+            throw new TypeError();
+        };";
+    page.run(lose, json!([path])).await.unwrap();
+    page.click(action).await;
+    page.sees("The change may still take effect.").await;
+    page.click(action).await;
+    page.has_no_dialog().await;
+}
+
+/// Regression: the second attempt said that nothing was written, or showed the member's raw error.
+#[test]
+fn a_change_whose_response_was_lost_succeeds_when_it_is_repeated() {
+    run_alone(async {
+        let member = start(&["--console-write"]).await;
+        let page = Browser::open(&member, "#keys").await;
+        page.click("New key").await;
+        page.fill("Key", "key").await;
+        page.fill("Value", "mine").await;
+        confirm_twice(&page, "Create", "/txn").await;
+        page.sees("Version\n1").await;
+        page.click("New key").await;
+        page.fill("Key", "key").await;
+        page.fill("Value", "another").await;
+        page.click("Create").await;
+        page.sees("The key exists already. Nothing was written.").await;
+        page.click("Cancel").await;
+        assert_eq!(value(&member, "key").await.as_deref(), Some("mine"));
+
+        page.navigate("#quotas?for=key").await;
+        page.fill(KEYS, "5").await;
+        confirm_twice(&page, "Set", "/limits/set").await;
+        page.sees("1 of 5").await;
+        page.click("Remove").await;
+        confirm_twice(&page, "Remove", "/quota/remove").await;
+        page.sees("There are no quotas.").await;
+
+        page.navigate("#space").await;
+        page.click("Compact the history").await;
+        confirm_twice(&page, "Compact", "/compaction").await;
+        page.sees("The history is already compacted up to revision 2.").await;
+        page.has_no_errors().await;
+    });
+}
+
+/// Regression: Escape discarded a typed value, and a key lost its lease without a word.
+#[test]
+fn an_edit_loses_neither_its_text_nor_its_lease_in_silence() {
+    const ESCAPE: &str = "\u{e00c}";
+    const QUESTION: &str = "Discard your text?";
+    run_alone(async {
+        let member = start(&["--console-write"]).await;
+        member.grant(7, 3000).await;
+        member.put_with(PutRequest { key: "key".into(), lease: 7, ..Default::default() }).await;
+        let page = Browser::open(&member, "#keys?key=key").await;
+        page.click("Edit").await;
+        page.press(ESCAPE).await;
+        page.has_no_dialog().await;
+
+        page.click("Edit").await;
+        page.fill("Value", "typed").await;
+        for _ in 0..3 {
+            page.press(ESCAPE).await;
+            page.sees(QUESTION).await;
+            page.press(ESCAPE).await;
+            page.lacks(QUESTION).await;
+        }
+        page.holds("Value", "typed").await;
+        page.press(ESCAPE).await;
+        page.click("Discard").await;
+        page.has_no_dialog().await;
+
+        page.click("Edit").await;
+        page.fill("Value", "late").await;
+        Shell::ours(&member).says(&["lease", "revoke", "7"]);
+        page.click("Save").await;
+        page.sees("Confirm again to create the key without a lease.").await;
+        assert_eq!(value(&member, "key").await, None);
+        page.click("Save").await;
+        page.sees("4\ncreated").await;
+        page.click("2\ncreated\n0 B").await;
+        page.click("Restore this value").await;
+        page.sees("That revision had a lease.").await;
         page.has_no_errors().await;
     });
 }

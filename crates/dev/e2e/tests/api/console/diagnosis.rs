@@ -117,6 +117,25 @@ fn history_is_found_limited_and_compacted() {
     });
 }
 
+/// Regression: the console advised auto-compaction for a store that kube-apiserver compacts.
+#[test]
+fn no_compaction_is_advised_where_kubernetes_compacts() {
+    run_alone(async {
+        let member = start(&["--console"]).await;
+        for _ in 0..3 {
+            member.put("/registry/pods/default/busy", &"x".repeat(1 << 16)).await;
+        }
+        // A hosted control plane leaves the compaction to the members.
+        let page = Browser::open(&member, "#space").await;
+        page.sees("--auto-compaction-retention").await;
+        member.put("compact_rev_key", "2").await;
+        page.click("Measure again").await;
+        page.sees("Kubernetes compacts this store itself").await;
+        page.lacks("A compaction frees").await;
+        page.has_no_errors().await;
+    });
+}
+
 /// Regression: the overview never refreshed its prefixes, and had no row for one whose keys are directly below it.
 /// Space left out entries without saying so.
 #[test]

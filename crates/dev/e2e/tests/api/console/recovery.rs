@@ -51,6 +51,15 @@ fn a_key_and_a_watch_outlast_their_connection() {
         member.put("w2", "").await;
         rows("6 w2, 5 w1").await;
 
+        // Regression: Stop emptied the rows and the prefix.
+        page.click("Stop").await;
+        page.sees("Stopped after 2 changes.").await;
+        super::has_watchers(&member, 0).await;
+        page.holds("Prefix", "w").await;
+        rows("6 w2, 5 w1").await;
+        page.click("Watch again").await;
+        super::has_watchers(&member, 1).await;
+
         // Regression: Back emptied the rows.
         page.click("w1").await;
         page.sees("Version").await;

@@ -55,7 +55,8 @@ fn the_page_follows_the_rights_and_the_login_of_its_user() {
         page.sees("only-for-root").await;
         page.click("Log out").await;
         log_in(&page, "ann", "first").await;
-        page.sees("etcdserver: permission denied").await;
+        page.sees("The user ann has no permission to see this, but may read one, own/, read/, further keys.")
+            .await;
         page.lacks("only-for-root").await;
 
         // Regression: the link to a permitted key opened it as a prefix, and a reader was offered changes.
@@ -99,6 +100,40 @@ fn the_page_follows_the_rights_and_the_login_of_its_user() {
         log_in(&page, "ann", "second").await;
         page.sees("Version\n2").await;
         assert_eq!(ctl("--user=root:secret get own/a"), "own/a\nmy text\n");
+        page.has_no_errors().await;
+    });
+}
+
+/// Regression: the reader of one prefix got the member's raw error, and no way to that prefix.
+#[test]
+fn a_refusal_leads_to_the_keys_that_the_user_may_read() {
+    run_alone(async {
+        let member = start(&["--console"]).await;
+        let ctl = |line: &str| Shell::ours(&member).says(&line.split(' ').collect::<Vec<_>>());
+        member.put("app/name", "").await;
+        member.grant(7, 3000).await;
+        ctl("put secret value --lease=7");
+        let admin = Session::anonymous(&member);
+        admin.add_user("ann", "password").await;
+        admin.add_role("reader").await;
+        admin.grant_role("ann", "reader").await;
+        ctl("role grant-permission reader read app/ --prefix");
+        admin.enable("secret").await;
+        let page = Browser::open(&member, "#keys").await;
+        log_in(&page, "ann", "password").await;
+        page.sees("ann may not read all keys").await;
+        for (view, what, target) in [
+            ("Overview", "this", "1 key,"),
+            ("Leases", "this", "1 key,"),
+            ("Users", "other users", "1 key,"),
+            ("Space", "this", "Space of app/"),
+        ] {
+            page.click(view).await;
+            page.sees(&format!("The user ann has no permission to see {what}, but may read app/.")).await;
+            page.lacks("permission denied").await;
+            page.click("app/").await;
+            page.sees(target).await;
+        }
         page.has_no_errors().await;
     });
 }

@@ -1,7 +1,7 @@
 // What fills the store, now and in the history, and the cures: compaction and defragmentation.
 
 import { ApiError, call, isDenied, OUT_OF_RANGE } from "./api.js";
-import { fromBase64, fromText, parent, startsWith, toBase64 } from "./bytes.js";
+import { fromBase64, fromText, parent, range, startsWith, toBase64 } from "./bytes.js";
 import { confirmChange } from "./confirm.js";
 import { notify } from "./dialog.js";
 import { bar, h, isSecondClick, name, present, table } from "./dom.js";
@@ -15,7 +15,8 @@ import { fillWhenAvailable, follow } from "./view.js";
 /** @typedef {{header: {revision: string}, total?: Space, children?: Space[], isKubernetes: boolean}} Measurement */
 
 const SLASH = fromText("/");
-/** kube-apiserver writes this key before each of its compactions. */
+/** kube-apiserver keeps its objects below this prefix by default, and writes this key before each compaction. */
+const KUBERNETES_PREFIX = fromText("/registry/");
 const COMPACTION_KEY = fromText("compact_rev_key");
 /** As `etcd-rs-ctl du`, the page advises a compaction if the history has this size and is a quarter of all. */
 const ADVICE_BYTES = 64_000;
@@ -142,27 +143,31 @@ async function measure(prefix, depth, limit, signal) {
         serializable: true,
     };
     const measurement = await call("/etcdrs/v1/space", request, signal);
-    return { ...measurement, isKubernetes: await isCompactedByKubernetes(signal) };
+    return { ...measurement, isKubernetes: await isCompactedByKubernetes(prefix, signal) };
 }
 
 /**
- * Returns false, too, if the user may not find out.
+ * Decides as `etcd-rs-ctl du` does. Returns false, too, if the user may not find out.
+ * @param {Uint8Array} prefix which the user may read
  * @param {AbortSignal} [signal]
  */
-async function isCompactedByKubernetes(signal) {
-    const request = { key: toBase64(COMPACTION_KEY), count_only: true, serializable: true };
-    const { count } = await call("/v3/kv/range", request, signal).catch((error) =>
-        isDenied(error) ? {} : Promise.reject(error),
-    );
-    return count !== undefined;
+async function isCompactedByKubernetes(prefix, signal) {
+    /** @param {object} keys */
+    const exist = (keys) =>
+        call("/v3/kv/range", { ...keys, count_only: true, serializable: true }, signal).then(
+            ({ count }) => count !== undefined,
+            (error) => (isDenied(error) ? false : Promise.reject(error)),
+        );
+    const objects = startsWith(prefix, KUBERNETES_PREFIX) ? prefix : KUBERNETES_PREFIX;
+    return (await exist({ key: toBase64(COMPACTION_KEY) })) || exist(range(objects));
 }
 
 function kubernetesAdvice() {
     return h(
         "p",
         {},
-        "Kubernetes compacts this store itself, and keeps up to ten minutes of history by default. Leave auto-compaction off. To keep less, lower kube-apiserver's ",
-        h("code", {}, "--etcd-compaction-interval"),
+        "Kubernetes compacts this store itself, and keeps up to ten minutes of history by default. Leave auto-compaction off, and allow twice the whole store in ",
+        h("code", {}, "--quota-backend-bytes"),
         ".",
     );
 }
@@ -271,7 +276,7 @@ async function compact() {
                 {},
                 "Old values and deleted keys cannot be read or restored any more. Current values stay.",
             ),
-            (await isCompactedByKubernetes()) && kubernetesAdvice(),
+            (await isCompactedByKubernetes(KUBERNETES_PREFIX)) && kubernetesAdvice(),
         ],
         work: () =>
             call("/v3/kv/compaction", { revision, physical: true }).catch((error) => {

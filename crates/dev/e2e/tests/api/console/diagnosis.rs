@@ -123,15 +123,19 @@ fn no_compaction_is_advised_where_kubernetes_compacts() {
     run_alone(async {
         let member = start(&["--console"]).await;
         for _ in 0..3 {
-            member.put("/registry/pods/default/busy", &"x".repeat(1 << 16)).await;
+            member.put("/tenant/pods/default/busy", &"x".repeat(1 << 16)).await;
         }
         // A hosted control plane leaves the compaction to the members.
         let page = Browser::open(&member, "#space").await;
-        page.sees("--auto-compaction-retention").await;
-        member.put("compact_rev_key", "2").await;
-        page.click("Measure again").await;
-        page.sees("Kubernetes compacts this store itself").await;
-        page.lacks("A compaction frees").await;
+        for key in ["compact_rev_key", "/registry/pods/default/idle"] {
+            page.sees("--auto-compaction-retention").await;
+            member.put(key, "").await;
+            page.click("Measure again").await;
+            page.sees("Kubernetes compacts this store itself").await;
+            page.lacks("A compaction frees").await;
+            member.delete(key).await;
+            page.click("Measure again").await;
+        }
         page.has_no_errors().await;
     });
 }

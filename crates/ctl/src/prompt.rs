@@ -44,16 +44,16 @@ pub(crate) fn new_password(user: &str) -> Outcome<String> {
     Ok(password)
 }
 
-/// The first line of stdin as a new password, read without a prompt.
-pub(crate) fn piped_password() -> Outcome<String> {
+/// The first line of stdin as a new password, read without a prompt; `None` if the line is blank or missing.
+pub(crate) fn piped_password() -> Outcome<Option<String>> {
     let password = line().map_err(|error| Failure::bad_args(format!("failed to read password: {error}")))?;
     if password.trim_start_matches('\u{feff}').trim().is_empty() {
-        return Err(empty_password());
+        return Ok(None);
     }
     if password.starts_with('\u{feff}') {
         err_line("Warning: the password includes the byte order mark with which the input begins");
     }
-    Ok(password)
+    Ok(Some(password))
 }
 
 /// An empty password would log in. It usually comes from a failed generator or an unset variable.

@@ -146,7 +146,6 @@ fn invalid_arguments_of_user_role_lock_elect_and_downgrade_report_etcdctls_messa
         ("auth status x", 128, "Error: auth status command does not accept any arguments"),
         ("user add", 128, &format!("Error: user add {user_name}")),
         ("user add name:", 128, "Error: empty password"),
-        ("user add name --interactive=false", 128, "Error: empty password"),
         ("user passwd name --interactive=false", 128, "Error: empty password"),
         ("user add :pw", 128, "Error: empty user name is not allowed"),
         ("user delete", 128, &format!("Error: user delete {user_name}")),

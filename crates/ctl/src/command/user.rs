@@ -4,6 +4,7 @@ use super::{Action, Command, Invocation, say};
 use crate::failure::{Failure, Outcome};
 use crate::flags::{Flag, Kind, Parsed};
 use crate::go;
+use crate::output::err_line;
 use crate::printer::Answer;
 use crate::prompt;
 
@@ -18,6 +19,7 @@ const INTERACTIVE: Flag =
     Flag::new("interactive", Kind::Bool, "true", "prompt for the password; false reads a line of stdin");
 
 static ADD: Command = Command::new("add", "<user name or user:password> [options]", "Adds a user", run!(add))
+    .long("With --interactive=false, an empty line creates a user without a password.")
     .flags(&[
         INTERACTIVE,
         Flag::string(
@@ -50,15 +52,19 @@ async fn add(invocation: Invocation) -> Outcome {
         return Err(Failure::bad_args("user add command requires user name as its argument"));
     }
     let (name, password) = new_user(&invocation.text(0), &invocation.parsed)?;
+    let has_empty_input = password.is_none() && !invocation.parsed.on("no-password");
     let (session, client) = invocation.connect().await?;
     let response = match password {
         Some(password) => client.user_add(&name, password).await?,
         None => client.user_add_without_password(&name).await?,
     };
+    if has_empty_input {
+        err_line("Warning: the input is empty, so the user has no password, and needs a client certificate");
+    }
     session.print(&Answer::AccessChanged(response.header.as_ref(), &format!("User {name} created")))
 }
 
-/// The name of the new user, and its password unless `--no-password` is given.
+/// The name of the new user, and its password unless `--no-password` is given or the piped one is empty.
 fn new_user(argument: &str, parsed: &Parsed) -> Outcome<(String, Option<String>)> {
     if parsed.on("no-password") {
         return Ok((argument.to_owned(), None));
@@ -70,14 +76,14 @@ fn new_user(argument: &str, parsed: &Parsed) -> Outcome<(String, Option<String>)
         Some(("", _)) => Err(Failure::bad_args("empty user name is not allowed")),
         Some((_, "")) => Err(prompt::empty_password()),
         Some((name, password)) => Ok((name.to_owned(), Some(password.to_owned()))),
-        None => Ok((argument.to_owned(), Some(typed_password(argument, parsed)?))),
+        None => Ok((argument.to_owned(), typed_password(argument, parsed)?)),
     }
 }
 
-fn typed_password(user: &str, parsed: &Parsed) -> Outcome<String> {
+fn typed_password(user: &str, parsed: &Parsed) -> Outcome<Option<String>> {
     match parsed.get("interactive").map(go::parse_bool) {
         Some(Ok(false)) => prompt::piped_password(),
-        _ => prompt::new_password(user),
+        _ => prompt::new_password(user).map(Some),
     }
 }
 
@@ -124,7 +130,7 @@ async fn list(invocation: Invocation) -> Outcome {
 
 async fn passwd(invocation: Invocation) -> Outcome {
     let name = one_name(&invocation, "passwd")?;
-    let password = typed_password(&name, &invocation.parsed)?;
+    let password = typed_password(&name, &invocation.parsed)?.ok_or_else(prompt::empty_password)?;
     let (session, client) = invocation.connect().await?;
     let response = client.user_change_password(&name, password).await?;
     session.print(&Answer::AccessChanged(response.header.as_ref(), "Password updated"))

@@ -176,3 +176,30 @@ fn passwords_come_from_a_prompt_a_flag_or_stdin_with_our_member() {
     e2e::programs();
     run(Target::Binary, passwords);
 }
+
+/// Regression: `user add` refused empty input, with which scripts create the user of a certificate.
+#[test]
+fn empty_input_adds_a_user_who_has_no_password() {
+    run(Target::Binary, async |member| {
+        let ctl = e2e::Shell::ours(&member);
+        for (name, line) in [("none", None), ("empty", Some("")), ("blank", Some(" \r"))] {
+            let mut command = ctl.command(&["user", "add", name, "--interactive=false"]);
+            let input = member.scratch().join(name);
+            std::fs::write(&input, line.map_or_else(String::new, |line| format!("{line}\n"))).unwrap();
+            let said = command.stdin(std::fs::File::open(input).unwrap()).output().unwrap();
+            assert_eq!(String::from_utf8(said.stdout).unwrap(), format!("User {name} created\n"));
+            assert!(String::from_utf8(said.stderr).unwrap().contains("the user has no password"));
+        }
+        assert_eq!(ctl.run(&["user", "add", "asked", "--no-password"]).err, "");
+        ctl.says(&["user", "add", "root:secret"]);
+        ctl.says(&["auth", "enable"]);
+        let mut auth = api::etcdserverpb::auth_client::AuthClient::new(member.channel());
+        for (name, password) in
+            [("none", ""), ("empty", ""), ("blank", ""), ("blank", " "), ("root", "secret")]
+        {
+            let login =
+                api::etcdserverpb::AuthenticateRequest { name: name.into(), password: password.into() };
+            assert_eq!(auth.authenticate(login).await.is_ok(), name == "root", "{name}");
+        }
+    });
+}

@@ -81,6 +81,17 @@ pub enum KeyOutcome {
 }
 
 impl Restored {
+    /// Whether the restored state has a key with this prefix.
+    ///
+    /// # Errors
+    /// The state cannot be read.
+    pub fn has_prefix(&self, prefix: Bytes) -> Result<bool> {
+        let mut range = RangeOptions::prefix(prefix);
+        range.limit = 1;
+        range.keys_only = true;
+        Ok(!self.replica.reader().range(&range)?.key_values()?.is_empty())
+    }
+
     /// Compares the keys with a prefix with those of a cluster, and reports each in the order of the keys. Each write is
     /// a transaction of its own, so a call that has failed can be repeated.
     ///

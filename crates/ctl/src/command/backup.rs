@@ -6,6 +6,7 @@ mod keys;
 mod list;
 mod meanwhile;
 mod metrics;
+mod prefixes;
 mod restore;
 mod run;
 

@@ -47,7 +47,7 @@ pub(super) static RESTORE_KEYS: [Flag; 10] = [
     CHAIN,
     Flag::bool("delete-newer", "also delete the keys with the prefix that did not exist then"),
     KEY_FILE,
-    Flag::string("prefix", "", "restore the keys with this prefix (required)"),
+    Flag::string("prefix", "", "restore the keys with this prefix; required, and may be repeated"),
     SKIP_HASH_CHECK,
     TEMP_DIR,
     TO_REVISION,

@@ -11,6 +11,7 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use serde_json::json;
 
 use super::command_line::{repeated, shell_word};
+use super::prefixes::{self, Selection};
 use super::{counted, flags, meanwhile, point_json, with_progress};
 use crate::command::{Command, Invocation, say};
 use crate::failure::{Failure, Outcome};
@@ -41,12 +42,13 @@ pub(super) static EXPORT: Command = Command::new(
 pub(super) static KEYS: Command = Command::new(
     "restore-keys",
     "[options] <location>",
-    "Restores the keys of a prefix to a point in time, in a running cluster",
+    "Restores the keys of prefixes to a point in time, in a running cluster",
     run!(restore_keys),
 )
 .long(
     "Shows what would change, and writes only with --yes. Each key gets a new revision,\n\
      and is left out if another client changes it meanwhile or its lease has ended.\n\
+     If a prefix selects no key, the command fails, and writes nothing.\n\
      \n\
      Example: etcd-rs-ctl backup restore-keys s3://bucket/prod --to-time 10m --prefix app/",
 )
@@ -185,29 +187,36 @@ fn check_destination(parsed: &Parsed, path: &Path, directory: &Path) -> Outcome 
 
 async fn restore_keys(invocation: Invocation) -> Outcome {
     let (session, parsed) = super::begin(invocation, 1)?;
-    // An empty prefix is mostly a variable that is not set, and would roll all keys back.
-    let prefix = parsed.get("prefix").filter(|prefix| !prefix.is_empty());
-    let prefix = prefix
-        .ok_or_else(|| Failure::bad_args("backup restore-keys needs --prefix, which must not be empty"))?;
-    let (options, mut keys) = (options(&parsed)?, KeyOptions::new(prefix.to_owned()));
-    (keys.write, keys.delete_newer) = (parsed.on("yes"), parsed.on("delete-newer"));
-    let given = parsed.is_set("unchanged-since").then(|| parsed.int("unchanged-since"));
-    keys.timeout = session.globals.command_timeout();
+    let given_prefixes = prefixes::given(&parsed)?;
+    let options = options(&parsed)?;
+    let writes = parsed.on("yes");
+    let mut since = parsed.is_set("unchanged-since").then(|| parsed.int("unchanged-since"));
+    let is_guarded = writes || since.is_some();
     let client = session.connect().await?;
-    // This read comes first, because its revision protects all later writes.
-    let first = session.within(client.get(keys.prefix.clone()).prefix().limit(1).keys_only()).await?;
-    let seen = given.unwrap_or(first.header.unwrap_or_default().revision);
-    let is_guarded = keys.write || given.is_some();
-    if is_guarded {
-        keys.unchanged_since = seen;
-        meanwhile::note_existing(&session, &client, &mut keys).await?;
+    let mut selections = Vec::new();
+    for prefix in given_prefixes {
+        let mut keys = KeyOptions::new(prefix);
+        keys.write = writes;
+        keys.delete_newer = parsed.on("delete-newer");
+        keys.timeout = session.globals.command_timeout();
+        // This read comes first, because its revision protects all later writes.
+        let first = session.within(client.get(keys.prefix.clone()).prefix().limit(1).keys_only()).await?;
+        let seen = *since.get_or_insert(first.header.unwrap_or_default().revision);
+        if is_guarded {
+            keys.unchanged_since = seen;
+            meanwhile::note_existing(&session, &client, &mut keys).await?;
+        }
+        selections.push(Selection { options: keys, has_live_keys: !first.kvs.is_empty() });
     }
+    let seen = since.unwrap_or_default();
     let (_temporary, backup) = super::open(&parsed, std::env::temp_dir())?;
     let mut signals = Signals::listen()?;
     let restored = restore(&backup, &options, &mut signals).await?;
-    if is_guarded {
+    prefixes::expect_keys(&selections, &restored)?;
+    let mut selected = prefixes::disjoint(selections);
+    for keys in selected.iter_mut().filter(|_| is_guarded) {
         tokio::select! {
-            noted = Box::pin(meanwhile::note_deleted(&session, &client, &mut keys)) => noted?,
+            noted = Box::pin(meanwhile::note_deleted(&session, &client, keys)) => noted?,
             () = signals.next() => return Err(Failure::interrupted("interrupted")),
         }
     }
@@ -215,7 +224,7 @@ async fn restore_keys(invocation: Invocation) -> Outcome {
     let is_json = session.format() == Format::Json;
     let (mut counts, mut listed) = (BTreeMap::<KeyOutcome, u64>::new(), Vec::new());
     let mut shown = Progress::new();
-    let report = |key: &[u8], outcome| {
+    let mut report = |key: &[u8], outcome| {
         *counts.entry(outcome).or_default() += 1;
         match OUTCOMES.iter().find(|(known, ..)| *known == outcome) {
             Some(_) if is_json => listed.push((outcome, BASE64.encode(key))),
@@ -228,8 +237,14 @@ async fn restore_keys(invocation: Invocation) -> Outcome {
         }
         shown.show(None, || format!("{} compared", counted(counts.values().sum::<u64>(), "key")));
     };
+    let restoring = async {
+        for keys in &selected {
+            restored.restore_keys(&client, keys, &mut report).await?;
+        }
+        Ok::<_, Failure>(())
+    };
     let result = tokio::select! {
-        result = Box::pin(restored.restore_keys(&client, &keys, report)) => result.map_err(Failure::from),
+        result = Box::pin(restoring) => result,
         () = signals.next() => Err(Failure::interrupted("interrupted")),
     };
     shown.hide();
@@ -242,7 +257,7 @@ async fn restore_keys(invocation: Invocation) -> Outcome {
         repeated(std::env::args_os().map(std::ffi::OsString::into_vec), &flags)
     };
     if is_json {
-        let mut json = json!({ "point": point_json(&point), "written": keys.write, "unchanged": unchanged });
+        let mut json = json!({ "point": point_json(&point), "written": writes, "unchanged": unchanged });
         json["unchanged_since"] = seen.into();
         for (outcome, field, _) in OUTCOMES {
             json[field] =
@@ -251,9 +266,9 @@ async fn restore_keys(invocation: Invocation) -> Outcome {
         say(json.to_string())?;
     } else {
         let changes = count(KeyOutcome::Created) + count(KeyOutcome::Updated) + count(KeyOutcome::Deleted);
-        let verb = if keys.write { "Changed" } else { "Would change" };
+        let verb = if writes { "Changed" } else { "Would change" };
         say(format!("{verb} {} to {point}; {unchanged} unchanged", counted(changes, "key")))?;
-        if !keys.write && changes > 0 && result.is_ok() {
+        if !writes && changes > 0 && result.is_ok() {
             say(format!(
                 "Nothing was written. To write this, add --yes --unchanged-since {seen}, with --to-revision {} --chain {} \
                  as the point.",
@@ -262,7 +277,7 @@ async fn restore_keys(invocation: Invocation) -> Outcome {
             err_line(format!("  {}", command(" --yes")));
         }
     }
-    let hint = || match keys.write {
+    let hint = || match writes {
         true => {
             format!("Writes in flight may have changed more keys. To continue, run:\n  {}", command(" --yes"))
         }

@@ -131,6 +131,47 @@ fn restore_keys_shows_its_changes_and_writes_them_only_with_yes() {
     });
 }
 
+/// Regression: only the last `--prefix` counted, and a prefix without keys succeeded.
+#[test]
+fn restore_keys_takes_each_prefix_and_refuses_one_that_selects_nothing() {
+    run(Target::Binary, async |member| {
+        let shell = Shell::ours(&member);
+        let backup = Backup::of(shell.clone());
+        for key in ["a/1", "a/2", "b,c/1", "d/1"] {
+            member.put(key, "old").await;
+        }
+        backup.finish(backup.begin(&member, "").await, &member).await;
+        shell.says(&["del", "", "--prefix"]);
+        member.put("new/1", "new").await;
+        let keys = async || etcd_rs_e2e::pairs(&member.range(etcd_rs_e2e::range("a", "z")).await.kvs);
+        for (flags, text) in [
+            ("--prefix a/ --prefix typo/", "no key with prefix \"typo/\""),
+            ("--prefix a/typo --prefix a/", "no key with prefix \"a/typo\""),
+            ("--prefix typo/ --delete-newer", "no key with prefix \"typo/\""),
+            ("--prefix new/", "no key with prefix \"new/\""),
+            ("--prefix= --prefix a/", "must not be empty"),
+        ] {
+            backup.refuses(&format!("restore-keys @ --yes {flags}"), text);
+        }
+        assert_eq!(keys().await, ["new/1=new"]);
+
+        let said = backup.says("restore-keys @ --yes --prefix b,c/ --prefix a/1 --prefix a/ --prefix a/2");
+        assert!(
+            said.starts_with("create \"b,c/1\"\ncreate \"a/1\"\ncreate \"a/2\"\nChanged 3 keys "),
+            "{said}"
+        );
+        assert!(said.ends_with("; 0 unchanged\n"), "{said}");
+        // A prefix with only newer keys has something to delete, and that command can be repeated.
+        let since = member.revision().await;
+        for _ in 0..2 {
+            backup.says(&format!(
+                "restore-keys @ --yes --prefix new/ --delete-newer --unchanged-since {since}"
+            ));
+        }
+        assert_eq!(keys().await, ["a/1=old", "a/2=old", "b,c/1=old"]);
+    });
+}
+
 /// Regression: `restore-keys` undid the changes during its replay, and the deletes after its preview.
 #[test]
 fn restore_keys_leaves_what_has_changed_since_its_start_or_its_preview() {
@@ -182,6 +223,7 @@ fn restore_keys_leaves_what_has_changed_since_its_start_or_its_preview() {
 fn a_time_after_the_end_of_the_backup_is_refused() {
     run(Target::Binary, async |member| {
         let backup = Backup::of(Shell::ours(&member));
+        member.put("p/saved", "1").await;
         let running = backup.begin(&member, "").await;
         let newest = || backup.json("export @ out.db")["point"]["time"].as_str().unwrap().to_owned();
         let (revision, before) = (member.revision().await, newest());

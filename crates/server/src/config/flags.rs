@@ -310,6 +310,16 @@ fn refusal(error: &clap::Error) -> Refusal {
     }
 }
 
+/// The last value of a repeated flag counts, as in Go. Our own flags that select keys add up, so that no prefix is dropped
+/// in silence.
+fn typed_value(matches: &ArgMatches, flag: &Flag) -> Option<String> {
+    let mut values = matches.get_many::<String>(flag.name)?;
+    match flag.name {
+        "audit-reads" | "prefix-metrics" => Some(Vec::from_iter(values.map(|value| bare(value))).join(",")),
+        _ => values.next_back().cloned(),
+    }
+}
+
 fn configure(
     matches: &ArgMatches,
     environment: &[(String, String)],
@@ -317,8 +327,7 @@ fn configure(
     let mut notices = StartupNotices::default();
     let (mut config, mut given) = (Config::default(), Given::default());
     for flag in table::all() {
-        // The last value of a repeated flag counts, as in Go.
-        let Some(value) = matches.get_many::<String>(flag.name).and_then(Iterator::last) else { continue };
+        let Some(value) = &typed_value(matches, flag) else { continue };
         flag.set(&mut config, value).map_err(|why| {
             let kind = if flag.kind == Kind::Switch { "boolean value" } else { "value" };
             let value = secrets::shown(flag.name, value);

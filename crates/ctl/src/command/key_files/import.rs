@@ -12,8 +12,8 @@ use super::{FileEntry, apply, directory, file_error, json};
 use crate::command::du::is_json;
 use crate::command::{Command, Invocation, say};
 use crate::failure::{Failure, Outcome};
-use crate::flags::Flag;
-use crate::go::quote;
+use crate::flags::{Flag, Parsed};
+use crate::go::{printable, quote};
 
 pub(crate) static COMMAND: Command = Command::new(
     "import",
@@ -56,19 +56,8 @@ async fn run(invocation: Invocation) -> Outcome {
     let source = crate::files::path(source);
     let (session, parsed) = invocation.session()?;
     let (is_json, is_dry, prunes) = (is_json(&session, "import")?, parsed.on("dry-run"), parsed.on("prune"));
-    // An unset shell variable leaves the next flag as the prefix, or an empty one.
-    match parsed.get("prefix") {
-        Some(flag) if flag.starts_with("--") => {
-            return Err(Failure::bad_args(format!("--prefix needs a value before {flag}")));
-        }
-        Some("") if prunes => {
-            return Err(Failure::bad_args(
-                "--prefix is empty, so --prune would apply to all keys; only the JSON of `export ''` may do that",
-            ));
-        }
-        _ => {}
-    }
-    let (mut input, summary) = read(&source, parsed.get("prefix").map(str::as_bytes))?;
+    let prefix = prefix(&parsed, prunes)?;
+    let (mut input, summary) = read(&source, prefix.as_deref())?;
     let any_key = validate(&mut input, &summary, prunes)?;
     let client = session.connect().await?;
     let mut plan = ImportPlan::new(&session, &client, any_key).await?;
@@ -93,6 +82,22 @@ async fn run(invocation: Invocation) -> Outcome {
     say(format!(
         "{done}: {created} created, {updated} updated, {deleted} deleted, {unchanged} unchanged, {leased} skipped with a lease"
     ))
+}
+
+fn prefix(parsed: &Parsed, prunes: bool) -> Outcome<Option<Vec<u8>>> {
+    let mut prefixes = parsed.all("prefix");
+    prefixes.dedup();
+    match &prefixes[..] {
+        [_, _, ..] => Err(Failure::bad_args("import takes one --prefix; run it once for each prefix")),
+        // An unset shell variable leaves the next flag as the prefix, or an empty one.
+        [flag] if flag.starts_with(b"--") => {
+            Err(Failure::bad_args(format!("--prefix needs a value before {}", printable(flag))))
+        }
+        [prefix] if prefix.is_empty() && prunes => Err(Failure::bad_args(
+            "--prefix is empty, so --prune would apply to all keys; only the JSON of `export ''` may do that",
+        )),
+        _ => Ok(prefixes.pop()),
+    }
 }
 
 fn read(source: &Path, prefix: Option<&[u8]>) -> Outcome<(Spool, InputSummary)> {

@@ -148,6 +148,8 @@ each_target! {
         }
         fails(&ctl, &["import", dir], "needs --prefix");
         fails(&ctl, &["import", dir, "--prefix", "--dry-run"], "needs a value");
+        // Regression: the last prefix silently replaced the others.
+        fails(&ctl, &["import", dir, "--prefix=/app", "--prefix=/other"], "takes one --prefix");
         fails(&ctl, &["import", dir, "--prefix=", "--prune"], "--prefix is empty");
         assert!(ctl.says(&["import", dir, "--prefix=", "--dry-run"]).contains("3 created"));
         let before = stored(&member).await;

@@ -43,6 +43,17 @@ fn every_size_takes_units() {
     }
 }
 
+/// Regression: a repeated `--audit-reads` dropped the earlier prefixes from the audit log.
+#[test]
+fn only_the_flags_that_select_keys_add_up() {
+    let line = "--audit-log=audit --audit-reads=a,b --audit-reads=c --prefix-metrics=d --prefix-metrics=e \
+                --host-whitelist=f --host-whitelist=g";
+    let config = run(&Vec::from_iter(line.split(' ')), &[]).unwrap();
+    assert_eq!(config.audit_reads, ["a", "b", "c"]);
+    assert_eq!(config.prefix_metrics, ["d", "e"]);
+    assert_eq!(config.host_whitelist, ["g"]);
+}
+
 #[test]
 fn the_budget_for_values_comes_from_its_flag_or_variable() {
     assert_eq!(run(&[], &[]).unwrap().value_cache_bytes, None);

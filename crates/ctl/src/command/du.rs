@@ -36,6 +36,8 @@ const SHOWN_MAX: usize = 100;
 /// A smaller history is not worth the advice to compact it.
 const ADVISED_BYTES_MIN: i64 = 64_000;
 
+const KUBERNETES_PREFIX: &[u8] = b"/registry/";
+
 pub(super) static COMMAND: Command = Command {
     name: "du",
     usage: "[options] [prefix]",
@@ -73,14 +75,28 @@ async fn run(invocation: Invocation) -> Outcome {
         answer = read(&session, &client, &request, new()).await;
     }
     let root = answer?.finish();
+    let has_much_history = root.size.needs_compaction();
+    let has_kubernetes = has_much_history && has_kubernetes(&session, &client, &request.prefix).await;
     if is_json {
         let mut json = root.json(with_history);
         if with_history {
-            json["compaction_advised"] = root.size.needs_compaction().into();
+            json["compaction_advised"] = (has_much_history && !has_kubernetes).into();
         }
         return Ok(out(format!("{json}\n"))?);
     }
-    Ok(out(root.text() + &root.advice())?)
+    Ok(out(root.text() + &root.advice(has_kubernetes))?)
+}
+
+/// Whether this is the store of a Kubernetes cluster. With another `--etcd-prefix`, only the key of its compactor shows that.
+/// The user may not be permitted to read either.
+async fn has_kubernetes(session: &Session, client: &Client, prefix: &[u8]) -> bool {
+    let objects = if prefix.starts_with(KUBERNETES_PREFIX) { prefix } else { KUBERNETES_PREFIX };
+    for keys in [client.get("compact_rev_key"), client.get(objects.to_vec()).prefix()] {
+        if session.within(keys.count_only().serializable()).await.is_ok_and(|found| found.count > 0) {
+            return true;
+        }
+    }
+    false
 }
 
 /// Whether the output format is JSON. The only other supported format is the simple one.
@@ -307,15 +323,21 @@ impl UsageNode {
         }
     }
 
-    /// The lines below the table; empty unless a compaction is the cure.
-    fn advice(&self) -> String {
+    /// The lines below the table; empty unless there is much history.
+    fn advice(&self, has_kubernetes: bool) -> String {
         if !self.size.needs_compaction() {
             return String::new();
         }
         let PrefixSize { bytes, history_bytes, .. } = self.size;
+        let advice = if has_kubernetes {
+            "kube-apiserver compacts it, and keeps up to ten minutes.\n\
+             Allow twice the whole store in --quota-backend-bytes; see docs/kubernetes.md."
+        } else {
+            "A compaction frees it: etcd-rs-ctl compaction now\n\
+             To keep it small, start the members with --auto-compaction-retention."
+        };
         format!(
-            "\nHistory takes {} of {}. A compaction frees it: etcd-rs-ctl compaction now\n\
-             To keep it small, start the members with --auto-compaction-retention.\n",
+            "\nHistory takes {} of {}. {advice}\n",
             si(history_bytes.unsigned_abs()),
             si((bytes + history_bytes).unsigned_abs()),
         )

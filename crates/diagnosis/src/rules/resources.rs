@@ -27,6 +27,10 @@ pub(super) fn quota(cluster: &ClusterFacts, member: &SurveyedMember) -> Found {
             .map(|bytes| Share { used: bytes, limit: quota.used }.percent())
         {
             _ if facts.fragmented > quota.used / 4.0 => (String::new(), &*defragment),
+            Some(percent @ 50.0..) if cluster.has_kubernetes => (
+                format!(", of which {percent} % is history"),
+                "Raise --quota-backend-bytes, or slow down the writer that `top` shows. kube-apiserver keeps up to ten minutes of history.",
+            ),
             Some(percent @ 50.0..) => (
                 format!(", of which {percent} % is history"),
                 "Compact more often, slow down the writer that `top` shows, or raise --quota-backend-bytes.",

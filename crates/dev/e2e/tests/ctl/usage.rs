@@ -58,6 +58,24 @@ To keep it small, start the members with --auto-compaction-retention.
         assert_eq!(ctl.says(&["du"]), current);
     }
 
+    /// Regression: `du` advised a compaction, although kube-apiserver compacts its store itself.
+    async fn du_leaves_the_compaction_to_kubernetes(member) {
+        let ctl = Shell::ours(&member);
+        for _ in 0..4 {
+            member.put("/blue/leases/one", &"v".repeat(50_000)).await;
+        }
+        // No client compacts the store of a hosted control plane, which has only its own prefix.
+        for (key, is_advised) in [("/registry/pods/a", false), ("compact_rev_key", false), ("/registry-old/a", true)] {
+            member.put(key, "v").await;
+            let text = ctl.says(&["du", "/blue/"]);
+            assert_eq!(text.contains("compaction"), is_advised, "{text}");
+            assert_eq!(text.contains("kube-apiserver compacts it"), !is_advised, "{text}");
+            let found: Value = serde_json::from_str(&ctl.says(&["du", "-w", "json"])).unwrap();
+            assert_eq!(found["compaction_advised"], is_advised);
+            member.delete(key).await;
+        }
+    }
+
     /// `top` counts the writes that a quota refuses, and names their sender.
     async fn top_shows_refused_writes_and_clients(member) {
         let ctl = Shell::ours(&member);

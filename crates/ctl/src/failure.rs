@@ -68,7 +68,7 @@ impl Failure {
 
 impl From<client::Error> for Failure {
     fn from(error: client::Error) -> Self {
-        Self::error(error)
+        Self::error(crate::trouble::readable(error))
     }
 }
 

@@ -390,7 +390,7 @@ impl Globals {
 async fn connect(options: ConnectOptions) -> Outcome<Client> {
     let client = Client::connect(options).await.map_err(|error| match error {
         client::Error::Tls(_) => Failure::bad_args(error),
-        error => Failure::bad_connection(error),
+        error => Failure::bad_connection(trouble::readable(error)),
     })?;
     // Most commands make one call, so they cannot learn from its timeout.
     client.transport().skip_silent_endpoints().await;

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use client::Error;
 use futures_util::future::join_all;
 use tls::{Connector, Settings};
 use tokio::time::timeout;
@@ -49,11 +50,41 @@ pub(crate) async fn reason(endpoint: &str, uses_tls: bool) -> Option<String> {
     matches!(answer, Ok(Ok(_))).then(|| format!("the endpoint uses TLS; write https://{address}"))
 }
 
+/// Replaces the protocol error that tonic reports for a plain HTTP response.
+pub(crate) fn readable(error: Error) -> Error {
+    let Error::Rpc { code, message } = &error else { return error };
+    let Some((_, status)) = message.split_once(" while receiving response with status: ") else {
+        return error;
+    };
+    let cause = match status.split(' ').next() {
+        Some("404") => "it may be a peer URL",
+        Some("502" | "503" | "504") => {
+            "it may be the peer URL of a starting member, or a proxy that reaches no member"
+        }
+        _ => "it may belong to another program",
+    };
+    Error::Rpc { code: *code, message: format!("{status}: the endpoint does not serve clients; {cause}") }
+}
+
 #[cfg(test)]
 mod tests {
     use tokio::net::TcpListener;
 
     use super::*;
+
+    /// Regression: the text of a 503 response was reported as an invalid compression flag.
+    #[test]
+    fn a_plain_http_response_is_reported_by_its_status() {
+        let shown = |message: &str| {
+            readable(Error::Rpc { code: client::Code::Internal, message: message.to_owned() })
+        };
+        let garbled = "protocol error: received message with invalid compression flag: 116 (valid flags are 0 and 1) \
+                       while receiving response with status: 503 Service Unavailable";
+        let text = shown(garbled).to_string();
+        assert!(text.contains("503 Service Unavailable: the endpoint does not serve clients"), "{text}");
+        assert!(!text.contains("compression"), "{text}");
+        assert!(shown("etcdserver: no leader").to_string().ends_with("etcdserver: no leader"));
+    }
 
     #[tokio::test]
     async fn a_refused_connection_and_a_missing_https_are_named() {

@@ -106,6 +106,8 @@ pub enum Presence {
     Unreachable(String),
     /// It responds to a small message, while large ones time out. With the last error.
     OnlySmallMessages(String),
+    /// It runs, but has not opened its log. With what it waits for.
+    Starting(String),
 }
 
 impl SurveyedMember {

@@ -6,7 +6,7 @@ use api::etcdrs::v1::finding::Severity;
 use api::etcdrs::v1::{CheckClusterResponse, Finding};
 use serde_json::{Value, json};
 
-use crate::facts::{Certificate, Check, ClusterFacts, MemberFacts, SurveyedMember};
+use crate::facts::{Certificate, Check, ClusterFacts, MemberFacts, Presence, SurveyedMember};
 use crate::rules::backup::BackupFacts;
 use crate::rules::{OUTSIDE, RULES, Rule, endpoints, unchecked};
 use crate::visits::Visit;
@@ -38,7 +38,11 @@ pub fn diagnose(cluster: &ClusterFacts) -> CheckClusterResponse {
 
 /// Names the member in its findings, and says what is unknown about it.
 fn of_member(check: Check, member: &SurveyedMember, found: Option<Vec<Finding>>) -> Vec<Finding> {
-    let why = if member.responds() { &member.why_unknown } else { "the member is unreachable" };
+    let why = match member.presence {
+        Presence::Responds => member.why_unknown.as_str(),
+        Presence::Starting(_) => "the member is starting",
+        Presence::Unreachable(_) | Presence::OnlySmallMessages(_) => "the member is unreachable",
+    };
     let gap = member.gaps.get(&check).map(String::as_str).or(found.is_none().then_some(why));
     let mut findings: Vec<_> = found.into_iter().flatten().chain(gap.map(unchecked)).collect();
     for finding in &mut findings {

@@ -14,4 +14,5 @@ pub(crate) mod peer;
 pub(crate) mod peer_client;
 pub(crate) mod publish;
 pub(crate) mod staleness;
+pub(crate) mod starting_status;
 pub(crate) mod versions;

@@ -13,6 +13,7 @@ use crate::global::{self, Environment, Globals};
 use crate::output::{out, out_line};
 use crate::printer::{Answer, Format, Printer};
 use crate::progress::ElapsedTime;
+use crate::trouble;
 
 /// The pause before each check of a member that works on a long request.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
@@ -125,10 +126,6 @@ impl Session {
     async fn explained(&self, error: Error) -> Error {
         let is_unexplained = match &error {
             Error::DeadlineExceeded => true,
-            Error::Rpc { code, message } if message.ends_with("with status: 404 Not Found") => {
-                let message = "404 Not Found: the endpoint does not serve clients; it may be a peer URL";
-                return Error::Rpc { code: *code, message: message.to_owned() };
-            }
             // A server with TLS closed a connection without it, or the connection broke.
             Error::Rpc { message, .. } => {
                 message == "transport error" || message.starts_with("h2 protocol error")
@@ -138,7 +135,7 @@ impl Session {
         if is_unexplained && !self.has_explained.swap(true, Ordering::Relaxed) {
             self.globals.log_trouble().await;
         }
-        error
+        trouble::readable(error)
     }
 
     pub(crate) fn format(&self) -> Format {

@@ -95,6 +95,10 @@ pub(super) fn reachability(cluster: &ClusterFacts, member: &SurveyedMember) -> F
                 "Check the MTU of both hosts and of the path, that no firewall drops ICMP, and that the link is not saturated.",
             );
         }
+        Presence::Starting(obstacle) => {
+            let action = "If it keeps waiting, remove the cause. Its log has the details.";
+            return found(severity, format!("is starting, and waits: {obstacle}"), action);
+        }
         Presence::Responds => {}
     }
     let mut findings = Vec::new();

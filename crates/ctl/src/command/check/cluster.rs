@@ -17,6 +17,7 @@ use crate::failure::{Failure, Outcome};
 use crate::global::Globals;
 use crate::go::printable_lines;
 use crate::output::{out, out_line};
+use crate::trouble;
 
 /// A member responds within five seconds, whatever its peers do.
 const CALL_TIMEOUT: Duration = Duration::from_millis(6500);
@@ -151,7 +152,7 @@ async fn examine(globals: &Globals) -> Outcome<(CheckClusterResponse, bool)> {
         Err(asked) => asked.map(|report| (report, false)),
         Ok(((), Some(cluster))) => Ok((diagnosis::diagnose(&cluster), true)),
         Ok(((), None)) => Err(Failure::bad_connection(format!("no response from {endpoints}"))
-            .with_hint("Give another member as --endpoints.")),
+            .with_hint("Give another member as --endpoints. A member that is starting does not respond, and logs what it waits for.")),
     };
     if outcome.is_err() {
         timeout_at(deadline, globals.log_trouble()).await.unwrap_or(());
@@ -161,7 +162,7 @@ async fn examine(globals: &Globals) -> Outcome<(CheckClusterResponse, bool)> {
 
 /// Returns `None` if the cluster does not respond in time.
 async fn ask(globals: &Globals) -> Outcome<Option<CheckClusterResponse>> {
-    let failed = |error: Error| match Failure::bad_connection(&error) {
+    let failed = |error: Error| match Failure::bad_connection(trouble::readable(error.clone())) {
         _ if is_late(&error) => Ok(None),
         _ if matches!(error, Error::Tls(_)) => Err(Failure::bad_args(error)),
         failure => Err(failure),

@@ -115,7 +115,7 @@ async fn visit(globals: &Globals, options: &ConnectOptions, url: String, is_give
             connected = connecting => connected.map_err(|error| match error {
                 Error::Unreachable { reason } => Obstacle::Handshake(reason),
                 error if error.is(status::NOT_SUPPORTED_FOR_LEARNER) => Obstacle::Learner,
-                error => Obstacle::Other(error.to_string()),
+                error => Obstacle::Other(trouble::readable(error).to_string()),
             })?,
         };
         Ok(Box::pin(describe(&client, responder, deadline)).await)

@@ -243,6 +243,22 @@ faults! {
         assert!(!first.to_string().contains("cannot reach"), "{first}");
     }
 
+    /// Regression: a member that waited for its quorum was reported with an invalid compression flag.
+    async fn a_waiting_member_is_reported_with_its_reason(cluster) {
+        for lost in [1, 2] {
+            cluster[lost].kill();
+        }
+        cluster[1].wipe();
+        cluster[1].add_flags(["--auto-join".to_owned()]);
+        cluster.begin(1).await;
+        let says = |report: &Value, member: usize, text: &str| {
+            let mut findings = report["findings"].as_array().unwrap().iter();
+            findings.any(|finding| finding["members"] == json!([cluster[member].name()]) && finding.to_string().contains(text))
+        };
+        let found = report(&cluster[0], |report| says(report, 1, "has no leader that responds")).await;
+        assert!(says(&found, 1, "is starting, and waits") && says(&found, 2, "unreachable from"), "{found}");
+    }
+
     /// A member that gets no message at all is only unreachable.
     async fn a_link_that_drops_large_packets_is_told_from_a_dead_one(cluster, Shape::calm()) {
         let [leader, asked, third] = roles(cluster).await;

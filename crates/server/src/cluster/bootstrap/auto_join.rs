@@ -188,13 +188,16 @@ impl Newcomer<'_, '_> {
         self.report(None);
         let (mut logged, mut repeats) = (String::new(), 0);
         loop {
-            let (reason, pause) = match self.round().await? {
+            let round = self.round().await?;
+            self.port.set_obstacle(None);
+            let (reason, pause) = match round {
                 Round::Done(identity, origin) => return Ok(Some((identity, origin))),
                 Round::Retired => return Ok(None),
                 Round::Checked => continue,
                 Round::Waiting(reason) => (reason, PAUSE),
                 Round::Refused(reason) => (reason, REFUSED_PAUSE),
             };
+            self.port.set_obstacle(Some(reason.clone()));
             repeats += 1;
             if reason != logged || repeats == REMINDER_ROUNDS {
                 let request = Some(self.restorer.request_text()).filter(|text| !text.is_empty());

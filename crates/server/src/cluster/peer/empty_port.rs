@@ -26,6 +26,8 @@ struct Heard {
     was_called: bool,
     /// The URLs that callers have reported, the newest last.
     callers: VecDeque<Url>,
+    /// Why this member cannot join or bootstrap its cluster yet.
+    obstacle: Option<String>,
 }
 
 impl Default for EmptyPort {
@@ -35,6 +37,7 @@ impl Default for EmptyPort {
             called: Instant::now(),
             was_called: false,
             callers: VecDeque::new(),
+            obstacle: None,
         }))
     }
 }
@@ -47,6 +50,15 @@ impl EmptyPort {
 
     pub(super) fn reported(&self) -> Option<EmptyMember> {
         self.0.lock().own
+    }
+
+    /// Sets what this member waits for, which `check cluster` shows.
+    pub(crate) fn set_obstacle(&self, obstacle: Option<String>) {
+        self.0.lock().obstacle = obstacle;
+    }
+
+    pub(super) fn obstacle(&self) -> Option<String> {
+        self.0.lock().obstacle.clone()
     }
 
     /// Records a raft call, which shows that a cluster counts on a member at this address.

@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{PeerSource, PortState, ServedMember};
 use crate::cluster::membership::joining::JoinError;
-use crate::cluster::{clock_drift, join_call};
+use crate::cluster::{clock_drift, join_call, starting_status};
 use crate::transport::serve::HEAD_TIMEOUT;
 
 type PeerBody = UnsyncBoxBody<Bytes, Box<dyn Error + Send + Sync>>;
@@ -66,7 +66,11 @@ fn starting(port_state: &PortState, request: &Request<Incoming>) -> Response<Pee
     if path.starts_with(PeerService::PREFIX) || path.starts_with("/raft/stream/") {
         port_state.empty.record_call(request.headers());
     }
-    text(StatusCode::SERVICE_UNAVAILABLE, "this member is starting\n")
+    let mut response = text(StatusCode::SERVICE_UNAVAILABLE, "this member is starting\n");
+    if crate::grpc::is_grpc(request) {
+        response.headers_mut().extend(starting_status::headers(port_state.empty.obstacle()));
+    }
+    response
 }
 
 /// Adds the cluster id to a response.

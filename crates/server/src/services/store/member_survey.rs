@@ -14,6 +14,7 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::space;
+use crate::cluster::starting_status;
 use crate::grpc::{Failure, Framed};
 use crate::maintenance::member_reports::{self, TIMEOUT};
 use crate::services::caller::{Caller, Needs};
@@ -130,6 +131,9 @@ async fn ask_all(server: &GrpcServer) -> Responses {
 
 /// A report is larger than a packet, so its loss need not mean that the member is down.
 async fn absence(server: &GrpcServer, id: u64, error: &str) -> Presence {
+    if let Some(obstacle) = starting_status::obstacle(error) {
+        return Presence::Starting(obstacle.to_owned());
+    }
     let how = format!("unreachable from {}: {error}", server.config.name);
     if id != server.member.member_id.get()
         && server.node.reaches_only_with_small_messages(id, SIZES_TIMEOUT).await

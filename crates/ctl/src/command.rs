@@ -8,6 +8,7 @@ macro_rules! run {
 }
 
 mod alarm;
+mod any_member;
 mod auth;
 mod backup;
 mod check;

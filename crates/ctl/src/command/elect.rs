@@ -1,6 +1,7 @@
 //! `elect`: campaigns for leadership and holds it until a signal, or observes an election.
 
-use super::{Command, Invocation, Session};
+use super::any_member::AnyMember;
+use super::{Command, Invocation};
 use crate::failure::{Failure, Outcome};
 use crate::flags::Flag;
 use crate::printer::Answer;
@@ -51,7 +52,8 @@ async fn observe(invocation: Invocation) -> Outcome {
 async fn campaign(invocation: Invocation) -> Outcome {
     let (name, proposal) = (invocation.args()[0].clone(), invocation.args()[1].clone());
     let (session, client) = invocation.connect().await?;
-    let election = client.session(TTL_SECONDS).await?;
+    let cluster = AnyMember { session: &session, client: &client };
+    let election = cluster.open_session(TTL_SECONDS).await?;
     // Signals are handled only from here on. Until now there is nothing to clean up, so a signal can end the
     // program at once, even if no endpoint answers.
     let mut signals = Signals::listen()?;
@@ -60,22 +62,25 @@ async fn campaign(invocation: Invocation) -> Outcome {
         () = signals.next() => None,
     };
     let Some(leadership) = elected else {
-        // Revoking the lease deletes the key. If that fails, the key expires with the lease.
-        drop(session.within(election.close()).await);
+        cluster.close_session(election).await;
         return Err(Failure::error("context canceled"));
     };
     tokio::select! {
         () = signals.next() => {
-            session.within(leadership.resign()).await?;
+            cluster.release(&leadership.key(), leadership.revision()).await?;
             Ok(())
         }
-        ended = lead(&session, &election, &leadership) => ended,
+        ended = lead(cluster, &election, &leadership) => ended,
     }
 }
 
 /// Prints the key and the proposal of the leader, and returns when the session is lost.
-async fn lead(session: &Session, election: &client::Session, leadership: &client::Leadership<'_>) -> Outcome {
-    session.print(&Answer::Get(&election.client().get(leadership.key()).await?))?;
+async fn lead(
+    cluster: AnyMember<'_>,
+    election: &client::Session,
+    leadership: &client::Leadership<'_>,
+) -> Outcome {
+    cluster.session.print(&Answer::Get(&cluster.get(&leadership.key()).await?))?;
     drop(election.lost().await);
     Err(Failure::error("elect: session expired"))
 }

@@ -11,7 +11,8 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use self::process_tree::ProcessTree;
-use super::{Command, Invocation, Session};
+use super::any_member::AnyMember;
+use super::{Command, Invocation};
 use crate::failure::{Failure, Outcome};
 use crate::flags::{Flag, Kind};
 use crate::go;
@@ -39,15 +40,15 @@ async fn lock(invocation: Invocation) -> Outcome {
     let (name, command) = (name.clone(), command.to_vec());
     let ttl = if invocation.parsed.is_set("ttl") { invocation.parsed.int("ttl") } else { 10 };
     let (session, client) = invocation.connect().await?;
-    let lock_session = client.session(ttl).await?;
+    let cluster = AnyMember { session: &session, client: &client };
+    let lock_session = cluster.open_session(ttl).await?;
     // Signals are handled only from here on. Until now there is nothing to clean up, so a signal can end the
     // program at once, even if no endpoint answers.
     let mut signals = Signals::listen()?;
     let lock = tokio::select! {
         lock = lock_session.lock(name) => lock?,
         () = signals.next() => {
-            // Revoking the lease deletes the key. If that fails, the key expires with the lease.
-            drop(session.within(lock_session.close()).await);
+            cluster.close_session(lock_session).await;
             return Err(Failure::error("context canceled"));
         }
     };
@@ -60,10 +61,11 @@ async fn lock(invocation: Invocation) -> Outcome {
             },
             Err(failure) => Err(failure),
         };
-        let found = session.within(client.get(lock.key()).keys_only()).await;
+        let found = session.within(cluster.get(&lock.key())).await;
         let held = expect_held(&found, &lock);
         // Without a response, the key expires with its lease. A second timeout would only delay the exit.
-        let unlocked = if found.is_ok() { session.within(lock.unlock()).await.map(drop) } else { Ok(()) };
+        let unlocked =
+            if found.is_ok() { cluster.release(&lock.key(), lock.revision()).await } else { Ok(()) };
         ended?;
         held?;
         unlocked?;
@@ -71,10 +73,10 @@ async fn lock(invocation: Invocation) -> Outcome {
     }
     tokio::select! {
         () = signals.next() => {
-            session.within(lock.unlock()).await?;
+            cluster.release(&lock.key(), lock.revision()).await?;
             Ok(())
         }
-        ended = hold(&session, &lock_session, &lock) => ended,
+        ended = hold(cluster, &lock_session, &lock) => ended,
     }
 }
 
@@ -150,12 +152,12 @@ fn expect_held(found: &client::Result<RangeResponse>, lock: &client::Lock) -> Ou
 }
 
 /// Prints the key of the lock, and returns when the lock is lost.
-async fn hold(session: &Session, lock_session: &client::Session, lock: &client::Lock) -> Outcome {
-    let held = lock_session.client().get(lock.key()).await?;
+async fn hold(cluster: AnyMember<'_>, lock_session: &client::Session, lock: &client::Lock) -> Outcome {
+    let held = cluster.get(&lock.key()).await?;
     if held.kvs.is_empty() {
         return Err(Failure::error("lock lost on init"));
     }
-    session.print(&Answer::Get(&held))?;
+    cluster.session.print(&Answer::Get(&held))?;
     loss(lock_session, lock).await;
     Err(Failure::error("session expired"))
 }

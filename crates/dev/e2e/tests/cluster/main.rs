@@ -13,6 +13,7 @@ mod frozen;
 mod headers;
 mod leaderless_watches;
 mod leases;
+mod locks;
 mod lost_responses;
 mod membership;
 mod network;

@@ -16,6 +16,11 @@ impl Signals {
         Ok(Self { interrupt: signal(SignalKind::interrupt())?, terminate: signal(SignalKind::terminate())? })
     }
 
+    /// Waits for the next SIGTERM.
+    pub(crate) async fn next_sigterm(&mut self) {
+        self.terminate.recv().await;
+    }
+
     /// Waits for the next signal.
     pub(crate) async fn next(&mut self) {
         tokio::select! {

@@ -1,6 +1,7 @@
 //! `lock`: holds a lock until a signal, or while a command runs.
 
 mod process_tree;
+mod witness;
 
 use std::process::{Command as Process, ExitStatus, Stdio};
 use std::time::Duration;
@@ -28,6 +29,8 @@ pub(super) static COMMAND: Command = Command {
     long: "With a command, runs it while holding the lock, with ETCD_LOCK_KEY and ETCD_LOCK_REV in its environment, and\n\
            exits with its exit code. If the lock is lost, or cannot be renewed for its --ttl, sends SIGTERM to the command\n\
            and its descendants, and SIGKILL after 5 seconds. The exit code is then 1.\n\
+           Passes SIGTERM on to the command and its descendants, and holds the lock until they have ended. On Linux, the\n\
+           command gets SIGKILL if this program dies.\n\
            Without a command, prints the key of the lock and holds it until SIGINT or SIGTERM.",
     flags: &[Flag::new("ttl", Kind::Int, "10", "time to live of the lock if this client fails, in seconds")],
     action: run!(lock),
@@ -56,7 +59,7 @@ async fn lock(invocation: Invocation) -> Outcome {
         let ended = match spawn(&command, &lock) {
             Ok(mut tree) => tokio::select! {
                 biased;
-                status = tree.ended() => if status.success() { Ok(()) } else { Err(ended(status)) },
+                status = tree.ended(&mut signals) => if status.success() { Ok(()) } else { Err(ended(status)) },
                 reason = loss(&lock_session, &lock) => return Err(stop(tree, &reason).await),
             },
             Err(failure) => Err(failure),
@@ -162,7 +165,7 @@ async fn hold(cluster: AnyMember<'_>, lock_session: &client::Session, lock: &cli
     Err(Failure::error("session expired"))
 }
 
-/// Starts the command. Signals are ignored while it runs: the terminal sends them to the command, too.
+/// Starts the command. SIGINT is ignored while it runs: the terminal sends it to the command, too.
 fn spawn(command: &[Vec<u8>], lock: &client::Lock) -> Outcome<ProcessTree> {
     let words: Vec<std::ffi::OsString> = command.iter().map(|word| super::os_string(word)).collect();
     let mut process = Process::new(&words[0]);

@@ -9,9 +9,13 @@ use std::process::{Command, ExitStatus};
 use std::time::Duration;
 use std::{fs, io};
 
-use rustix::process::{Pid, Signal, WaitOptions, getpid, kill_process, wait};
+use futures_util::FutureExt as _;
+use rustix::process::{Pid, Signal, WaitOptions, getpgid, getpgrp, getpid, kill_process, wait};
 use tokio::signal::unix::{self, SignalKind};
 use tokio::time::{Instant, sleep};
+
+use super::witness::Witness;
+use crate::signals::Signals;
 
 /// The time from SIGTERM to SIGKILL.
 const TERM_TIMEOUT: Duration = Duration::from_secs(5);
@@ -27,6 +31,7 @@ pub(super) struct ProcessTree {
     status: Option<ExitStatus>,
     /// The children that a shell has left to this program, such as the reader of `> >(tee log)`.
     inherited: Vec<Pid>,
+    witness: Option<Witness>,
     child_signals: unix::Signal,
 }
 
@@ -37,24 +42,52 @@ impl ProcessTree {
         #[cfg(target_os = "linux")]
         rustix::process::set_child_subreaper(Some(getpid())).unwrap_or(());
         let inherited = children(&processes(), getpid()).collect();
+        let witness = Witness::spawn();
+        #[cfg(target_os = "linux")]
+        kill_with_parent(command);
         let command = Pid::from_child(&command.spawn()?);
         // Neither signal may end this program before the command. The handlers stay, and come late so that the command
         // inherits what `nohup` has set.
         for kind in [SignalKind::hangup(), SignalKind::quit()] {
             drop(unix::signal(kind));
         }
-        Ok(Self { command, status: None, inherited, child_signals })
+        Ok(Self { command, status: None, inherited, witness, child_signals })
     }
 
-    /// Waits for the end of the command itself. Cancel safe.
-    pub(super) async fn ended(&mut self) -> ExitStatus {
+    /// Waits for the end of the command, and passes SIGTERM on. After that signal, this also waits for the descendants, because
+    /// a shell dies at once and leaves its children to clean up. Cancel safe, except that a SIGTERM may be lost.
+    pub(super) async fn ended(&mut self, signals: &mut Signals) -> ExitStatus {
+        let mut is_terminating = false;
         loop {
             self.reap();
-            if let Some(status) = self.status {
+            if let Some(status) = self.status
+                && (!is_terminating || self.running().is_empty())
+            {
                 return status;
             }
-            self.child_signals.recv().await;
+            tokio::select! {
+                biased;
+                () = signals.next_sigterm() => {
+                    is_terminating = true;
+                    self.pass_on_sigterm(signals).await;
+                }
+                _ = self.child_signals.recv() => {}
+            }
         }
+    }
+
+    /// Sends SIGTERM to the processes that its sender has not reached.
+    async fn pass_on_sigterm(&mut self, signals: &mut Signals) {
+        let has_reached_group = match self.witness.take() {
+            Some(witness) => witness.got_sigterm().await,
+            None => false,
+        };
+        // `timeout` signals this program and then its group, which counts once.
+        signals.next_sigterm().now_or_never();
+        self.witness = Witness::spawn();
+        let mut running = self.running();
+        running.retain(|pid| !has_reached_group || getpgid(Some(*pid)) != Ok(getpgrp()));
+        send(&running, Signal::TERM);
     }
 
     /// Ends the command and its descendants. Returns those that still run.
@@ -77,8 +110,11 @@ impl ProcessTree {
     fn reap(&mut self) {
         while let Ok(Some((pid, status))) = wait(WaitOptions::NOHANG) {
             self.inherited.retain(|other| *other != pid);
-            if pid == self.command {
-                self.status.get_or_insert(ExitStatus::from_raw(status.as_raw()));
+            let status = ExitStatus::from_raw(status.as_raw());
+            if let Some(witness) = self.witness.as_mut().filter(|witness| witness.is(pid)) {
+                witness.note_end(status);
+            } else if pid == self.command {
+                self.status.get_or_insert(status);
             }
         }
     }
@@ -90,7 +126,8 @@ impl ProcessTree {
         let mut found = Vec::from_iter(self.status.is_none().then_some(self.command));
         let add_children = |found: &mut Vec<Pid>, parent| {
             for child in children(&processes, parent) {
-                if !found.contains(&child) && !self.inherited.contains(&child) {
+                let is_witness = self.witness.as_ref().is_some_and(|witness| witness.is(child));
+                if !found.contains(&child) && !self.inherited.contains(&child) && !is_witness {
                     found.push(child);
                 }
             }
@@ -103,6 +140,22 @@ impl ProcessTree {
         }
         found
     }
+}
+
+/// Nothing renews the lock after the death of this program, and nothing could follow an ignored SIGTERM with SIGKILL. The kernel
+/// sends the signal when the spawning thread ends, which is the main thread.
+#[cfg(target_os = "linux")]
+#[expect(unsafe_code, reason = "only the child can ask for a signal at the end of its parent")]
+fn kill_with_parent(command: &mut Command) {
+    let parent = getpid();
+    let ask = move || {
+        // Where a sandbox forbids this, the command still runs.
+        rustix::process::set_parent_process_death_signal(Some(Signal::KILL)).unwrap_or(());
+        let is_orphan = rustix::process::getppid().is_some_and(|now| now != parent);
+        if is_orphan { Err(io::ErrorKind::NotFound.into()) } else { Ok(()) }
+    };
+    // SAFETY: The closure makes two system calls, and neither allocates nor locks.
+    unsafe { std::os::unix::process::CommandExt::pre_exec(command, ask) };
 }
 
 fn send(processes: &[Pid], signal: Signal) {

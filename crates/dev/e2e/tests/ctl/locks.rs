@@ -205,6 +205,68 @@ fn a_command_that_loses_its_lock_is_stopped_with_its_descendants() {
     });
 }
 
+/// Regression: `lock` ignored SIGTERM, so a supervisor had to kill it.
+#[test]
+fn sigterm_reaches_the_descendants_and_the_lock_lasts_until_they_have_ended() {
+    run(Target::Binary, async |member| {
+        let script = r#"
+            (setsid sh -c 'trap "echo orphan; exit" TERM; echo ready; sleep 999 & wait' &)
+            sh -c 'trap "echo child; until [ -e gate ]; do sleep 0.1 || exit; done; exit" TERM; echo ready; sleep 999 & wait'
+            echo went on"#;
+        let mut lock = command(&ours(), &member, &["lock", "--ttl=600", "l", "--", "sh", "-c", script]);
+        let holder = e2e::Running::new(lock.current_dir(member.scratch()));
+        assert_eq!(holder.lines(2), ["ready"; 2]);
+        holder.signal("TERM");
+        let mut traps = holder.lines(2);
+        traps.sort();
+        assert_eq!(traps, ["child", "orphan"]);
+        // The next holder sees whether it has had to wait for the gate.
+        let mut lock = command(&ours(), &member, &["lock", "l", "--", "test", "-e", "gate"]);
+        let next = e2e::Running::new(lock.current_dir(member.scratch()));
+        stand(&member, "l", 2).await;
+        std::fs::write(member.scratch().join("gate"), "").unwrap();
+        let (status, output, errors) = holder.ended().await;
+        assert_eq!((status.code(), output.len()), (Some(255), 0), "{output:?} {errors:?}");
+        assert!(next.ended().await.0.success());
+    });
+}
+
+/// systemd, `timeout` and the terminal signal the command themselves. A second signal would break its cleanup.
+#[test]
+fn a_trap_runs_once_whether_the_client_or_its_group_gets_the_signal() {
+    run(Target::Binary, async |member| {
+        let script = r#"trap 'echo begun; sleep 2 && echo cleaned; kill -KILL $!; exit 0' TERM INT
+            sh -c 'trap "" TERM INT; echo $0; exec sleep 999' $PPID & wait"#;
+        for (signal, group) in [("TERM", ""), ("TERM", "-"), ("INT", "-")] {
+            let mut lock = command(&ours(), &member, &["lock", "--ttl=600", "l", "--", "sh", "-c", script]);
+            let holder = e2e::Running::new(std::os::unix::process::CommandExt::process_group(&mut lock, 0));
+            let kill = format!("kill -s {signal} -- {group}{}", holder.line());
+            assert!(Command::new("sh").args(["-c", &kill]).status().unwrap().success());
+            let (status, output, errors) = holder.ended().await;
+            assert_eq!(
+                (status.code(), output.join(" ")),
+                (Some(0), "begun cleaned".to_owned()),
+                "{kill}: {errors:?}"
+            );
+            assert_eq!(member.range(range("l/", "l0")).await.count, 0);
+        }
+    });
+}
+
+/// Regression: the command of a killed client ran on without the lock.
+#[test]
+fn the_command_dies_with_the_client() {
+    run(Target::Binary, async |member| {
+        let script = r#"trap "" TERM; echo $$; exec sleep 999"#;
+        let holder = e2e::Shell::ours(&member).start(&["lock", "l", "--", "sh", "-c", script]);
+        let stat = format!("/proc/{}/stat", holder.line());
+        // This kills the client.
+        drop(holder);
+        let runs = || std::fs::read_to_string(&stat).is_ok_and(|stat| !stat.contains(") Z "));
+        eventually("the end of the command", async || (!runs()).then_some(())).await;
+    });
+}
+
 /// A refused renewal does not end the lease, and a hangup does not end the client before its command.
 #[test]
 fn a_command_outlasts_a_hangup_and_refused_renewals_until_the_ttl_has_passed() {

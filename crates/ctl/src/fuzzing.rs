@@ -25,8 +25,9 @@ pub fn go(bytes: &[u8]) {
     }
 }
 
-/// Shows a value as a tree, whose size is bounded and which a terminal shows as text.
+/// Looks for a deletion timestamp, and shows the value as a tree, whose size is bounded and which a terminal shows as text.
 pub fn kubernetes(bytes: &[u8]) {
+    std::hint::black_box(kubernetes::is_terminating(bytes));
     let Some(tree) = kubernetes::tree(bytes) else { return };
     assert!(!tree.contains(|c: char| c.is_control() && !matches!(c, '\n' | '\t')));
     assert!(tree.len() <= bytes.len() * (2 * kubernetes::DEPTH_MAX + 16));

@@ -1,4 +1,4 @@
-//! Shows an object that Kubernetes has stored as protobuf as a tree of fields, one in each line.
+//! Reads an object that Kubernetes has stored as protobuf, and shows it as a tree of fields, one in each line.
 //!
 //! The value is a mark and a `runtime.Unknown`, which has the type and the encoded object. The metadata, and the
 //! data of ConfigMaps and Secrets, are shown by name. Other fields are shown by number, and their content decides
@@ -85,6 +85,20 @@ pub(crate) fn tree(value: &[u8]) -> Option<String> {
     tree.message(0, &object_type, TYPE);
     tree.message(0, &object, schema);
     Some(tree.0)
+}
+
+/// Whether a value is an object with a deletion timestamp. Custom resources are stored as JSON.
+pub(crate) fn is_terminating(value: &[u8]) -> bool {
+    let Some(envelope) = value.strip_prefix(MARK) else {
+        return value.starts_with(b"{")
+            && serde_json::from_slice(value).is_ok_and(|object: serde_json::Value| {
+                object["kind"].is_string() && object["metadata"]["deletionTimestamp"].is_string()
+            });
+    };
+    // The object, its metadata, and the timestamp.
+    let timestamp =
+        [2, 1, 9].into_iter().try_fold(envelope, |message, number| first(&fields(message)?, number));
+    timestamp.is_some_and(|timestamp| !timestamp.is_empty())
 }
 
 /// The bytes of the first field with this number.
@@ -232,6 +246,24 @@ mod tests {
         ] {
             let tree = tree(&object("Pod", &[&field(2, &[content])])).unwrap();
             assert_eq!(tree.split_once("\"Pod\"\n").unwrap().1, expected);
+        }
+    }
+
+    #[test]
+    fn only_a_deletion_timestamp_makes_an_object_terminating() {
+        let pod = |number, time: &[u8]| {
+            object("Pod", &[&field(1, &[&field(1, &[b"web"]), &field(number, &[time])])])
+        };
+        assert!(is_terminating(&pod(9, b"\x08\x01")));
+        assert!(!is_terminating(&pod(9, b"")) && !is_terminating(&pod(8, b"\x08\x01")));
+        assert!(is_terminating(br#"{"kind":"Job","metadata":{"deletionTimestamp":"2027-01-01T00:00:00Z"}}"#));
+        for other in [
+            r#"{"kind":"Job","metadata":{"deletionTimestamp":null}}"#,
+            r#"{"kind":"Job","spec":{"metadata":{"deletionTimestamp":"2027-01-01T00:00:00Z"}}}"#,
+            r#"{"metadata":{"deletionTimestamp":"2027-01-01T00:00:00Z"}}"#,
+            "{deletionTimestamp",
+        ] {
+            assert!(!is_terminating(other.as_bytes()), "{other}");
         }
     }
 

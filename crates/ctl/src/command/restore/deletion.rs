@@ -1,6 +1,7 @@
 //! Finds the deletion that `undelete --prefix` undoes, in the past events of a watch.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 use std::time::Instant;
 
 use client::{Client, Error, FilterType, Pages};
@@ -14,11 +15,22 @@ use crate::output::err_line;
 /// The number of keys in the first page of a listing.
 const PAGE_KEYS: u32 = 10_000;
 
-/// The keys with the prefix that one revision has deleted.
+/// The deletions that are undone.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Scope {
+    Latest,
+    At(i64),
+    /// This revision and all later ones.
+    Since(i64),
+}
+
+/// The keys with the prefix that the revisions of a [`Scope`] have deleted.
 #[derive(Debug, Default)]
 pub(super) struct Deletion {
+    /// The first revision of the scope.
     pub(super) revision: i64,
-    pub(super) keys: BTreeSet<Vec<u8>>,
+    /// Each key with the last revision in the scope that has deleted it.
+    pub(super) keys: BTreeMap<Vec<u8>, i64>,
     /// Those of the keys that a later revision has deleted again.
     pub(super) deleted_again: BTreeSet<Vec<u8>>,
     /// The keys that other revisions have deleted, each with the last such revision.
@@ -33,7 +45,7 @@ impl Deletion {
         client: &Client,
         prefix: &[u8],
     ) -> Outcome {
-        self.others.retain(|key, _| !self.keys.contains(key));
+        self.others.retain(|key, _| !self.keys.contains_key(key));
         if !self.others.is_empty() {
             each_key(session, client, prefix, 0, |key| _ = self.others.remove(key)).await?;
         }
@@ -57,15 +69,28 @@ impl Candidates {
             if latest.keys.len() > 1 {
                 self.earlier = Some((ended, latest.keys.len()));
             }
-            latest.others.extend(std::mem::take(&mut latest.keys).into_iter().map(|key| (key, ended)));
+            latest.others.extend(std::mem::take(&mut latest.keys));
         }
-        latest.keys.insert(key);
+        latest.keys.insert(key, revision);
+    }
+}
+
+pub(super) async fn find(
+    session: &Session,
+    client: &Client,
+    prefix: &[u8],
+    scope: Scope,
+) -> Outcome<Deletion> {
+    match scope {
+        Scope::Latest => latest(session, client, prefix).await,
+        Scope::At(revision) => within(session, client, prefix, revision..=revision).await,
+        Scope::Since(revision) => within(session, client, prefix, revision..=i64::MAX).await,
     }
 }
 
 /// The latest deletion. If that deleted a single key, the user may mean an earlier deletion of several keys. A
 /// wrong guess would bring back keys that were deleted on purpose, so the user has to choose.
-pub(super) async fn latest(session: &Session, client: &Client, prefix: &[u8]) -> Outcome<Deletion> {
+async fn latest(session: &Session, client: &Client, prefix: &[u8]) -> Outcome<Deletion> {
     let until = current_revision(session, client, prefix, 0).await?;
     let read = async |compacted| {
         let mut candidates = Candidates::default();
@@ -78,8 +103,8 @@ pub(super) async fn latest(session: &Session, client: &Client, prefix: &[u8]) ->
         (Some(Deletion { revision, keys, .. }), Some((earlier, count))) if keys.len() == 1 => {
             Err(Failure::error(format!(
                 "choose a deletion: --rev={earlier} deleted {count} keys; --rev={revision} is the latest and \
-                 deleted only {}",
-                keys.first().map(|key| quote(key)).unwrap_or_default()
+                 deleted only {}; --since={earlier} undoes both and all between",
+                keys.keys().next().map(|key| quote(key)).unwrap_or_default()
             )))
         }
         (Some(latest), _) => Ok(latest),
@@ -92,21 +117,22 @@ pub(super) async fn latest(session: &Session, client: &Client, prefix: &[u8]) ->
     }
 }
 
-/// The deletion at a revision.
-pub(super) async fn at(
+/// The deletions of some revisions.
+async fn within(
     session: &Session,
     client: &Client,
     prefix: &[u8],
-    revision: i64,
+    revisions: RangeInclusive<i64>,
 ) -> Outcome<Deletion> {
+    let revision = *revisions.start();
     let explained = |error| failure(error, revision);
     let until = current_revision(session, client, prefix, revision - 1).await.map_err(explained)?;
     let read = async |compacted| {
         let mut deletion = Deletion { revision, ..Default::default() };
         let add = |at, key| {
-            if at == revision {
-                deletion.keys.insert(key);
-            } else if deletion.keys.contains(&key) {
+            if revisions.contains(&at) {
+                deletion.keys.insert(key, at);
+            } else if deletion.keys.contains_key(&key) {
                 deletion.deleted_again.insert(key);
             } else {
                 deletion.others.insert(key, at);
@@ -117,8 +143,9 @@ pub(super) async fn at(
     };
     let deletion = since_compaction(read).await?.ok_or_else(|| compacted(revision))?;
     if deletion.keys.is_empty() {
+        let later = if *revisions.end() > revision { " and later ones" } else { "" };
         return Err(Failure::error(format!(
-            "revision {revision} deleted no key with prefix {}",
+            "revision {revision}{later} deleted no key with prefix {}",
             quote(prefix)
         )));
     }

@@ -1,4 +1,4 @@
-//! `undelete --prefix`: creates the keys of one deletion again.
+//! `undelete --prefix`: creates the keys of one deletion again, or of all since a revision.
 //!
 //! Each key has its own transaction, which writes only if the key does not exist. So the limits of a transaction
 //! do not limit the number of keys, and an interrupted command can be repeated.
@@ -12,7 +12,8 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use client::{Client, Compare, LeaseId, Put, Txn};
 use futures_util::{StreamExt as _, stream};
 
-use super::deletion::{self, Deletion};
+use super::deletion::{self, Deletion, Scope};
+use super::terminating;
 use crate::command::{Session, say};
 use crate::failure::{Failure, Outcome};
 use crate::go::quote;
@@ -35,16 +36,19 @@ enum LeftOut {
     NoValue,
     /// The key would have ended with its lease. Without the lease, a lock would be held for ever.
     LeaseEnded,
+    /// Each version that the history still has would be deleted again by Kubernetes.
+    Terminating,
     /// The value fitted into a put, but does not fit into a transaction.
     TooLarge,
 }
 
 /// Each reason with its field in JSON and its text.
-const REASONS: [(LeftOut, &str, &str); 5] = [
+const REASONS: [(LeftOut, &str, &str); 6] = [
     (LeftOut::Exists, "exists", "exists again"),
     (LeftOut::DeletedAgain, "deleted_again", "was deleted again later"),
     (LeftOut::NoValue, "no_value", "did not exist before the deletion"),
     (LeftOut::LeaseEnded, "lease_ended", "its lease has ended"),
+    (LeftOut::Terminating, "terminating", "Kubernetes would delete each version that is left"),
     (LeftOut::TooLarge, "too_large", "too large for a transaction"),
 ];
 
@@ -55,33 +59,36 @@ struct UndeleteReport<'a> {
     left_out: Vec<(&'a [u8], LeftOut)>,
 }
 
-/// Undoes the deletion at `revision`, or the latest one if it is 0.
-pub(super) async fn undelete(session: &Session, prefix: &[u8], revision: i64) -> Outcome {
+pub(super) async fn undelete(session: &Session, prefix: &[u8], scope: Scope) -> Outcome {
     if !matches!(session.format(), Format::Simple | Format::Json) {
         return Err(Failure::bad_feature(
             "undelete --prefix supports only the output formats simple and json",
         ));
     }
     let client = session.connect().await?;
-    let mut deletion = match revision {
-        0 => deletion::latest(session, &client, prefix).await?,
-        revision => deletion::at(session, &client, prefix, revision).await?,
-    };
+    let mut deletion = deletion::find(session, &client, prefix, scope).await?;
     deletion.narrow_others(session, &client, prefix).await?;
     let (report, error) = create_all(session, &client, &deletion).await;
-    report.print(session.format())?;
+    let is_since = matches!(scope, Scope::Since(_));
+    report.print(session.format(), is_since)?;
     let revision = deletion.revision;
     if let Some(error) = error {
-        let hint = format!("To continue, repeat the command with --rev={revision}.");
+        let flag = if is_since { "since" } else { "rev" };
+        let hint = format!("To continue, repeat the command with --{flag}={revision}.");
         let is_final = error.is(status::COMPACTED);
         let failure = deletion::failure(error, revision);
         return Err(if is_final { failure } else { failure.with_hint(hint) });
     }
-    if report.keys(LeftOut::TooLarge).next().is_some() {
+    if let Some(key) = report.keys(LeftOut::TooLarge).next() {
         return Err(Failure::error(format!(
             "some values are too large for a transaction; read them with `get --rev={}` and put them",
-            revision - 1
+            deletion.keys[key] - 1
         )));
+    }
+    if report.keys(LeftOut::Terminating).next().is_some() {
+        let message =
+            "the history has some objects only with a deletion timestamp, so they were not restored";
+        return Err(Failure::error(message).with_hint(terminating::REMEDY));
     }
     Ok(())
 }
@@ -94,7 +101,7 @@ async fn create_all<'a>(
 ) -> (UndeleteReport<'a>, Option<client::Error>) {
     let mut report = UndeleteReport { deletion, restored: 0, left_out: Vec::new() };
     let (has_failed, mut first_error) = (Cell::new(false), None);
-    let mut results = stream::iter(&deletion.keys)
+    let mut results = stream::iter(deletion.keys.keys())
         .take_while(|_| ready(!has_failed.get()))
         .map(|key| async move { (key, create(session, client, key, deletion).await) })
         .buffered(IN_FLIGHT);
@@ -115,7 +122,7 @@ async fn create_all<'a>(
     (report, first_error)
 }
 
-/// Creates a key with the value and the lease that it had before the deletion.
+/// Creates a key with the value and the lease that it had before the deletion began.
 async fn create(
     session: &Session,
     client: &Client,
@@ -125,8 +132,11 @@ async fn create(
     if deletion.deleted_again.contains(key) {
         return Ok(Some(LeftOut::DeletedAgain));
     }
-    let before = session.within(client.get(key.to_vec()).revision(deletion.revision - 1)).await?;
+    let before = session.within(client.get(key.to_vec()).revision(deletion.keys[key] - 1)).await?;
     let Some(old) = before.kvs.into_iter().next() else { return Ok(Some(LeftOut::NoValue)) };
+    let Some(old) = terminating::last_active(session, client, old).await? else {
+        return Ok(Some(LeftOut::Terminating));
+    };
     let absent = Compare::create_revision(old.key.clone()).equal(0);
     let put = Put::new(old.key, old.value).lease(LeaseId::new(old.lease));
     match session.within(client.txn(Txn::new().when([absent]).then([put]))).await {
@@ -142,7 +152,7 @@ impl UndeleteReport<'_> {
         self.left_out.iter().filter(move |(_, known)| *known == reason).map(|(key, _)| *key)
     }
 
-    fn print(&self, format: Format) -> Outcome {
+    fn print(&self, format: Format, is_since: bool) -> Outcome {
         let (revision, deleted, restored) = (self.deletion.revision, self.deletion.keys.len(), self.restored);
         let mut others: Vec<_> = self.deletion.others.iter().collect();
         others.sort_by_key(|(_, revision)| -**revision);
@@ -175,7 +185,22 @@ impl UndeleteReport<'_> {
         if others.len() > NAMED_MAX {
             err_line(format!("Left out {} more of other deletions", others.len() - NAMED_MAX));
         }
-        let keys = if deleted == 1 { "key" } else { "keys" };
-        say(format!("Restored {restored} of {deleted} {keys} that revision {revision} deleted"))
+        if let Some((_, oldest)) = others.last() {
+            let oldest = revision.min(**oldest);
+            err_line(format!(
+                "The prefix lost {} more {} in other revisions. To undo all these deletions, use --since={oldest}.",
+                others.len(),
+                noun(others.len())
+            ));
+        }
+        let later = if is_since { " and later ones" } else { "" };
+        say(format!(
+            "Restored {restored} of {deleted} {} that revision {revision}{later} deleted",
+            noun(deleted)
+        ))
     }
+}
+
+const fn noun(count: usize) -> &'static str {
+    if count == 1 { "key" } else { "keys" }
 }

@@ -1,4 +1,4 @@
-//! `undelete --prefix`, against members of both kinds.
+//! `undelete --prefix`, and `undelete` of Kubernetes objects, against members of both kinds.
 
 use api::etcdserverpb as pb;
 use e2e::IntoOp as _;
@@ -15,6 +15,12 @@ async fn below(member: &Member) -> Vec<String> {
 fn fails(said: &Said, error: &str) {
     assert_eq!((said.out.as_str(), said.err.trim_end()), ("", format!("Error: {error}").as_str()));
     assert_ne!(said.code, Some(0));
+}
+
+/// A custom resource, as Kubernetes stores it.
+fn object(spec: &str, is_terminating: bool) -> String {
+    let timestamp = is_terminating.then_some("2027-01-01T00:00:00Z");
+    json!({"kind": "Job", "metadata": {"deletionTimestamp": timestamp}, "spec": spec}).to_string()
 }
 
 each_target! {
@@ -34,7 +40,8 @@ each_target! {
         assert_eq!(said.out, "Restored 2 of 3 keys that revision 11 deleted\n");
         let left_out = "Left out \"p/c\\x1b\": exists again\n\
                         Left out \"p/old1\": belongs to the deletion --rev=10\n\
-                        Left out \"p/old2\": belongs to the deletion --rev=10\n";
+                        Left out \"p/old2\": belongs to the deletion --rev=10\n\
+                        The prefix lost 2 more keys in other revisions. To undo all these deletions, use --since=10.\n";
         assert_eq!((said.err.as_str(), said.code), (left_out, Some(0)));
         assert_eq!(below(&member).await, ["p/a=second", "p/b=first", "p/c\x1b=new"]);
         assert_eq!((member.get("o").await, member.get("q").await), (None, None));
@@ -45,7 +52,7 @@ each_target! {
             again,
             json!({"revision": 11, "deleted": 5, "restored": 2, "exists": exists,
                    "other_deletions": [{"key": "cC9vbGQx", "revision": 10}, {"key": "cC9vbGQy", "revision": 10}],
-                   "deleted_again": [], "no_value": [], "lease_ended": [], "too_large": []})
+                   "deleted_again": [], "no_value": [], "lease_ended": [], "terminating": [], "too_large": []})
         );
     }
 
@@ -57,8 +64,52 @@ each_target! {
             member.delete(key).await;
         }
         let [a, b] = [("a", 3), ("b", 5)].map(|(key, at)| format!("Left out \"p/{key}\": belongs to the deletion --rev={at}\n"));
-        for (flag, named) in [("--rev=0", b + &a), ("--rev=5", a), ("--rev=3", String::new())] {
+        let lost = |keys: &str| format!("The prefix lost {keys} in other revisions. To undo all these deletions, use --since=3.\n");
+        let both = b + &a + &lost("2 more keys");
+        for (flag, named) in [("--rev=0", both), ("--rev=5", a + &lost("1 more key")), ("--rev=3", String::new())] {
             assert_eq!(ctl.run(&["undelete", "p/", "--prefix", flag]).err, named);
+        }
+    }
+
+    /// Regression: no command restored all keys that were deleted one by one, as by Kubernetes.
+    async fn all_deletions_since_a_revision_are_undone(member) {
+        let ctl = Shell::ours(&member);
+        for (key, value) in [("p/old", "v"), ("p/a", "first"), ("p/b", "v"), ("p/a", "second"), ("p/c", "v")] {
+            member.put(key, value).await;
+            member.delete(key).await;
+        }
+        member.put("p/c", "new").await;
+        let undelete = |flag: &str| ctl.run(&["undelete", "p/", "--prefix", flag]);
+        fails(&undelete("--since=12"), "revision 12 and later ones deleted no key with prefix \"p/\"");
+        fails(&undelete("--since=0"), "--since must be at least 1");
+        fails(&ctl.run(&["undelete", "p/a", "--since=4"]), "--since requires --prefix");
+        fails(&ctl.run(&["undelete", "p/", "--prefix", "--since=4", "--rev=5"]), "give either --rev or --since");
+        assert_eq!(undelete("--since=4").out, "Restored 2 of 3 keys that revision 4 and later ones deleted\n");
+        assert_eq!(below(&member).await, ["p/a=second", "p/b=v", "p/c=new"]);
+    }
+
+    /// Regression: an object came back with its deletion timestamp, so Kubernetes deleted it again.
+    async fn an_object_comes_back_as_it_was_before_its_termination(member) {
+        let ctl = Shell::ours(&member);
+        for (spec, is_terminating) in [("old", false), ("last", false), ("last", true), ("finalized", true)] {
+            member.put("p/a", &object(spec, is_terminating)).await;
+        }
+        let refused = ctl.run(&["restore", "p/a", "--rev=5"]);
+        assert!(refused.code == Some(1) && refused.err.ends_with("with --rev=3.\n"), "{refused:?}");
+        let active = [format!("p/a={}", object("last", false))];
+        for words in [&["undelete", "p/a"][..], &["undelete", "p/", "--prefix"]] {
+            member.delete("p/a").await;
+            ctl.says(words);
+            assert_eq!(below(&member).await, active);
+            member.put("p/a", &object("again", true)).await;
+        }
+
+        member.compact(member.revision().await).await;
+        member.delete("p/a").await;
+        for words in [&["undelete", "p/a"][..], &["undelete", "p/", "--prefix"]] {
+            let said = ctl.run(words);
+            assert!(said.code == Some(1) && said.err.contains("backup restore-keys"), "{said:?}");
+            assert_eq!(member.get("p/a").await, None);
         }
     }
 
@@ -86,7 +137,7 @@ each_target! {
         member.put("p/c", "v").await;
         member.delete("p/c").await;
         let undelete = |flag: &str| ctl.run(&["undelete", "p/", "--prefix", flag]);
-        let choice = "--rev=4 deleted 2 keys; --rev=6 is the latest and deleted only \"p/c\"";
+        let choice = "--rev=4 deleted 2 keys; --rev=6 is the latest and deleted only \"p/c\"; --since=4 undoes both and all between";
         fails(&undelete("--rev=0"), &format!("choose a deletion: {choice}"));
         for revision in [1, 5, 7] {
             let error = format!("revision {revision} deleted no key with prefix \"p/\"");

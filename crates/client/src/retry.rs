@@ -2,7 +2,7 @@
 //!
 //! A request that was never sent, because the endpoint refused the connection, goes to the next endpoint. So
 //! does one that a learner refused, if there are other endpoints. A request that was sent is only retried if
-//! it is a read and the response is Unavailable. A write whose connection broke may have taken effect, and
+//! it is idempotent and the member is unavailable. A write whose connection broke may have taken effect, and
 //! only the caller knows whether it may be repeated. A call that was refused because of its token is repeated
 //! once with a new token, if a user is configured.
 
@@ -168,10 +168,17 @@ impl Core {
                 continue;
             }
             let failure = connection.failed(failure);
-            let verdict = match self.pool.another_may_accept(&failure) {
-                true => Verdict::Again,
-                false => judge(&failure, repeat),
-            };
+            // A member without a leader ends a write with this text, and not with Unavailable.
+            let is_cut_off =
+                self.pool.has_others() && failure.message() == status::CONTEXT_DEADLINE_EXCEEDED.text();
+            if is_cut_off {
+                connection.mark_down();
+            }
+            let verdict =
+                match self.pool.another_may_accept(&failure) || is_cut_off && repeat == Repeat::Harmless {
+                    true => Verdict::Again,
+                    false => judge(&failure, repeat),
+                };
             if verdict != Verdict::NextEndpoint {
                 unreachable_since = Instant::now();
             }
@@ -280,6 +287,18 @@ mod tests {
 
         assert_eq!(judge(&cut_off(), Repeat::Harmless), Verdict::Again);
         assert_eq!(judge(&cut_off(), Repeat::Unsafe), Verdict::GiveUp);
+    }
+
+    /// Regression: a lock failed if a member without a leader got its transaction, and that member kept its turn.
+    #[tokio::test(start_paused = true)]
+    async fn only_an_idempotent_write_goes_from_a_member_without_a_leader_to_another() {
+        let late = || (7, Err(Status::deadline_exceeded(status::CONTEXT_DEADLINE_EXCEEDED.text())));
+        let two = ["127.0.0.1:0"; 2];
+        call(&core(&two), Repeat::Harmless, vec![late(), (0, Ok(()))]).await.unwrap();
+        call(&core(&two[..1]), Repeat::Harmless, vec![late()]).await.unwrap_err();
+        let core = core(&two);
+        call(&core, Repeat::Unsafe, vec![late()]).await.unwrap_err();
+        assert!(one_is_left(&core));
     }
 
     #[test]

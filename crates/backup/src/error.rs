@@ -19,6 +19,12 @@ pub enum Error {
         /// The chains to choose from, in words.
         chains: String,
     },
+    /// Another cluster holds the location, so this one must not be saved there. The text gives the remedy.
+    #[error("{0}")]
+    Occupied(String),
+    /// The cluster with this id began to be saved while the process was away, so the open chain must not go on.
+    #[error("cluster {0:x} began to be saved to this location while this backup was interrupted")]
+    Overtaken(u64),
     /// A request to the store failed.
     #[error("{0}")]
     Store(String),

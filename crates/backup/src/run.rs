@@ -19,6 +19,7 @@ mod neighbours;
 mod open_chain;
 mod policy;
 mod spool;
+mod tenure;
 
 use std::fs::File;
 use std::pin::pin;
@@ -37,10 +38,11 @@ use self::jobs::Jobs;
 use self::link::{Link, Origin, Predecessor};
 use self::monitor::Side;
 pub use self::monitor::{Level, Monitor};
-use self::neighbours::Neighbours;
+use self::neighbours::{Neighbours, is_overlapped};
 use self::open_chain::{Countdown, OpenChain};
 use self::policy::{Policy, check_encryption};
 use self::spool::Spool;
+use self::tenure::Tenure;
 use crate::name::{ChainId, Kind, Name, Object};
 use crate::{Backup, Error, Point, Result, joined, times};
 
@@ -111,8 +113,8 @@ enum SnapshotState {
 #[derive(Debug)]
 enum Done {
     Opened(Result<Box<Link>>),
-    Segment(Name),
-    Snapshot(Object, UsersVersion),
+    Segment(Result<Name>),
+    Snapshot(Result<Object>, UsersVersion),
     /// The jobs have the keys that the key file has now.
     Audited(ChainId, Box<Jobs>, Result<Audit>),
     Tidied(Result<Neighbours>),
@@ -146,8 +148,6 @@ struct Run {
     predecessor: Option<Predecessor>,
     /// The other clusters in the last listing.
     neighbours: Neighbours,
-    /// Whether a link has found that the source is a standby, or has been one.
-    has_been_standby: bool,
     /// Why the last chain cannot be restored, until a new chain has a snapshot.
     damage: Option<Error>,
     spool: Spool,
@@ -170,7 +170,7 @@ impl Backup {
     ///
     /// # Errors
     /// At the start, the store cannot be listed or the source refuses the user. The backup is encrypted, and there is no
-    /// key. An earlier cluster is saved there, too. The temporary directory failed. At the stop, the store did not take the
+    /// key. Another cluster holds the location. The temporary directory failed. At the stop, the store did not take the
     /// last changes, or has lost objects.
     pub async fn run(
         &self,
@@ -179,31 +179,44 @@ impl Backup {
         monitor: Arc<Monitor>,
         stop: impl Future<Output = ()>,
     ) -> Result<()> {
-        let (mut stop, now) = (pin!(stop), Instant::now());
-        let spool = Spool::new(self.temp_file()?);
-        let survey = async {
-            let outline = self.store.outline().await?;
-            check_encryption(self, &outline).await?;
-            for chain in &outline.chains {
-                // The folder may belong to another user, and that must not end the backup.
-                if let Err(error) = self.store.close_if_plain(chain).await {
-                    monitor.warn(&error.to_string());
-                }
-            }
-            let chain = match outline.chains.iter().rfind(|chain| !times::is_future(chain.last_time())) {
-                Some(newest) => OpenChain::resume(self, newest, &monitor).await?,
-                None => None,
+        let mut stop = pin!(stop);
+        loop {
+            let mut run = tokio::select! {
+                run = Box::pin(self.begin_run(client, options.clone(), Arc::clone(&monitor))) => run?,
+                () = &mut stop => return Ok(()),
             };
-            let predecessor = outline.chains.last().map(|it| Predecessor { chain: it.id, revision: None });
-            let neighbours = Neighbours::find(&outline, None, times::now());
-            Result::<_>::Ok((Policy::new(self, &outline, &options).await?, chain, predecessor, neighbours))
+            match run.until(&mut stop).await {
+                Ok(()) => return Box::pin(run.stop()).await,
+                Err(error @ Error::Overtaken(_)) => monitor.warn(&format!("starting over, because {error}")),
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    /// Surveys the location, and finds the chain to continue.
+    async fn begin_run(&self, client: &Client, options: RunOptions, monitor: Arc<Monitor>) -> Result<Run> {
+        let now = Instant::now();
+        let spool = Spool::new(self.temp_file()?);
+        let listed = times::now();
+        let outline = self.store.outline().await?;
+        check_encryption(self, &outline).await?;
+        for chain in &outline.chains {
+            // The folder may belong to another user, and that must not end the backup.
+            if let Err(error) = self.store.close_if_plain(chain).await {
+                monitor.warn(&error.to_string());
+            }
+        }
+        let newest = outline.chains.iter().rfind(|chain| !times::is_future(chain.last_time()));
+        // A restore must be told to choose a chain that overlaps another cluster. A new chain needs no choice.
+        let chain = match newest.filter(|newest| !is_overlapped(&outline, newest)) {
+            Some(newest) => OpenChain::resume(self, newest, &monitor).await?,
+            None => None,
         };
-        let (policy, chain, predecessor, neighbours) = tokio::select! {
-            found = survey => found?,
-            () = &mut stop => return Ok(()),
-        };
+        let predecessor = outline.chains.last().map(|it| Predecessor { chain: it.id, revision: None });
+        let neighbours = Neighbours::find(&outline, None, times::now());
+        let policy = Policy::new(self, &outline, &options).await?;
         policy.log(&monitor);
-        let mut run = Run {
+        Ok(Run {
             jobs: Jobs {
                 backup: self.clone(),
                 client: client.clone(),
@@ -211,6 +224,7 @@ impl Backup {
                 tick: options.tick(),
                 policy: Arc::new(policy),
                 readable: Arc::default(),
+                tenure: Arc::new(Tenure::new(&outline, listed, 2 * options.audit_interval())),
             },
             options,
             monitor,
@@ -225,7 +239,6 @@ impl Backup {
             chain,
             predecessor,
             neighbours,
-            has_been_standby: false,
             damage: None,
             spool,
             snapshot: SnapshotState::Idle(now),
@@ -236,9 +249,7 @@ impl Backup {
             next_rescue: now,
             next_audit: now,
             stopping: None,
-        };
-        run.until(stop).await?;
-        Box::pin(run.stop()).await
+        })
     }
 }
 
@@ -321,8 +332,10 @@ impl Run {
 
     fn audit_job(&self, tail: Tail) -> impl Future<Output = Done> + use<> {
         let mut jobs = Box::new(self.jobs.clone());
+        // An idle cluster has few uploads, so its audits show that the process is present.
+        let observed = self.link.as_ref().and(self.chain.as_ref()).map(|chain| chain.position.time);
         async move {
-            let audit = jobs.audit(tail).await;
+            let audit = Box::pin(jobs.audit_in_tenure(tail, observed)).await;
             Done::Audited(tail.end.chain, jobs, audit)
         }
     }
@@ -334,8 +347,7 @@ impl Run {
             && let Some((name, object)) = self.spool.first().map_err(self.jobs.backup.temp_error())?
         {
             self.is_saving = true;
-            self.running
-                .spawn(self.jobs.clone().save_segment(name, object).map(move |()| Done::Segment(name)));
+            self.running.spawn(self.jobs.clone().save_segment(name, object).map(Done::Segment));
         }
         if let (Some(link), Some(chain), SnapshotState::Idle(earliest)) =
             (&self.link, &self.chain, self.snapshot)
@@ -382,12 +394,7 @@ impl Run {
         if !self.is_tidying && (is_due || self.next_rescue <= now && may_be_full()) {
             (self.next_tidy, self.is_tidying) = (now + HOUR, true);
             let own = self.chain.as_ref().map(|chain| chain.id);
-            let tidy = self.jobs.clone().tidy(
-                own,
-                self.has_been_standby,
-                self.options.snapshot_interval,
-                is_audited,
-            );
+            let tidy = self.jobs.clone().tidy(own, self.options.snapshot_interval, is_audited);
             self.running.spawn(tidy.map(Done::Tidied));
         }
     }
@@ -446,7 +453,9 @@ impl Run {
     /// Moves the open segment to the spool if a condition holds.
     async fn seal(&mut self, when: fn(&OpenChain) -> bool) -> Result<()> {
         let Some(chain) = self.chain.as_mut().filter(|chain| when(chain)) else { return Ok(()) };
-        let (name, object) = chain.seal(&self.jobs.backup, self.jobs.policy.retention()).await;
+        // A supervisor restarts a process within seconds. Another cluster must not take the location meanwhile.
+        let hold_millis = self.stopping.map(|_| times::millis(self.options.audit_interval()));
+        let (name, object) = chain.seal(&self.jobs.backup, self.jobs.policy.retention(), hold_millis).await;
         // A segment without its snapshot would look as if the snapshot were lost.
         self.spool.push(name, &object, !chain.has_snapshot()).map_err(self.jobs.backup.temp_error())
     }
@@ -517,7 +526,9 @@ impl Run {
 
     /// Drops the link, and with it a snapshot that is being received. A chain that has no other snapshot ends.
     async fn unfollow(&mut self) -> Result<()> {
-        self.link = None;
+        if let (Some(_), Some(chain)) = (self.link.take(), &self.chain) {
+            self.jobs.tenure.renew(chain.position.time);
+        }
         self.seal(OpenChain::is_changed).await?;
         if let SnapshotState::Receiving(requested) = self.snapshot {
             // The snapshot may have overloaded the source, so the next one waits at least as long as this one took.
@@ -537,17 +548,20 @@ impl Run {
             Done::Opened(result) => {
                 self.is_opening = false;
                 match result {
-                    Ok(_) if self.stopping.is_some() => {}
+                    Ok(_) | Err(Error::Overtaken(_)) if self.stopping.is_some() => {}
                     Ok(link) => self.follow(*link)?,
+                    Err(error @ (Error::Occupied(_) | Error::Overtaken(_))) => return Err(error),
                     Err(error) => return self.lost(error).await,
                 }
             }
             Done::Segment(name) => {
+                let name = name?;
                 (self.is_saving, self.has_saved) = (false, true);
                 self.stored(name.end());
                 self.spool.pop().map_err(self.jobs.backup.temp_error())?;
             }
             Done::Snapshot(object, users) => {
+                let object = object?;
                 let name = object.name;
                 if let SnapshotState::Saving(_, earliest) = self.snapshot {
                     self.snapshot = SnapshotState::Idle(earliest);
@@ -583,7 +597,7 @@ impl Run {
                         }
                         self.neighbours = neighbours;
                     }
-                    Err(error @ Error::Invalid(_)) => return Err(error),
+                    Err(error @ (Error::Invalid(_) | Error::Occupied(_))) => return Err(error),
                     Err(error) => self.monitor.failed(Side::Store, &error.to_string()),
                 }
             }
@@ -610,6 +624,7 @@ impl Run {
                     self.stored(tail.end);
                 }
             }
+            Err(error @ (Error::Occupied(_) | Error::Overtaken(_))) => return Err(error),
             Err(error) => {
                 chain.audited = None;
                 let Error::Broken { problem, restorable } = &error else {
@@ -628,8 +643,7 @@ impl Run {
 
     fn follow(&mut self, link: Link) -> Result<()> {
         let cluster = link.follower.start().cluster;
-        self.has_been_standby |= link.has_been_standby;
-        if !self.has_been_standby {
+        if !self.jobs.tenure.has_been_standby() {
             self.neighbours.admit(cluster, self.jobs.backup.store.location())?;
         }
         self.jobs.policy.consider_source(cluster, &self.monitor);

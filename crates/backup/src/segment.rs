@@ -20,6 +20,9 @@ pub(crate) struct SegmentHeader {
     /// The retention of the backup, if the writer knew it.
     #[prost(message, optional, tag = "3")]
     pub(crate) retention: Option<Retention>,
+    /// Set if the writer is stopping: for how many milliseconds it keeps the location for its restart.
+    #[prost(int64, optional, tag = "4")]
+    pub(crate) hold_millis: Option<i64>,
 }
 
 impl SegmentHeader {

@@ -96,7 +96,7 @@ impl History {
             let (last, until, kind) = (end.revision, end.time, Kind::Segment);
             let name =
                 Name { chain: self.chain, start: start.revision, since: start.time, last, until, kind };
-            (name, SegmentHeader { start, users: None, retention: None }.with(&records))
+            (name, SegmentHeader { start, users: None, retention: None, hold_millis: None }.with(&records))
         };
         cuts.windows(2).map(segment).collect()
     }

@@ -12,13 +12,14 @@ use client::Client;
 use parking_lot::{Mutex, MutexGuard};
 
 use super::monitor::{Monitor, Side};
-use super::neighbours::Neighbours;
+use super::neighbours::{Neighbours, precedes, rivals};
 use super::policy::{Policy, check_encryption, cluster_retention};
+use super::tenure::Tenure;
 use crate::catalog::Chain;
 use crate::listed::{Listed, Stamp};
 use crate::name::{ChainId, Kind, Name, Object};
 use crate::retention::Expiry;
-use crate::{Backup, Result, blocking, times};
+use crate::{Backup, Error, Result, blocking, times};
 
 /// The number of expired segments that one listing collects.
 const EXPIRED_MAX: usize = 1 << 17;
@@ -44,19 +45,21 @@ pub(super) struct Jobs {
     pub(super) tick: Duration,
     pub(super) policy: Arc<Policy>,
     pub(super) readable: Arc<Readable>,
+    pub(super) tenure: Arc<Tenure>,
 }
 
 impl Jobs {
-    pub(super) async fn save_segment(self, name: Name, object: Bytes) {
-        let stamp = self.persist(|| self.backup.store.put(&name, object.clone())).await;
+    pub(super) async fn save_segment(self, name: Name, object: Bytes) -> Result<Name> {
+        let stamp = self.persist(name, || self.backup.store.put(&name, object.clone())).await?;
         self.readable.lock().insert(name, stamp);
+        Ok(name)
     }
 
-    pub(super) async fn save_snapshot(self, name: Name, file: File) -> Object {
+    pub(super) async fn save_snapshot(self, name: Name, file: File) -> Result<Object> {
         let file = Arc::new(file);
-        let (bytes, stamp) = self.persist(|| self.backup.upload(&name, &file)).await;
+        let (bytes, stamp) = self.persist(name, || self.backup.upload(&name, &file)).await?;
         self.readable.lock().insert(name, stamp);
-        Object { name, bytes }
+        Ok(Object { name, bytes })
     }
 
     /// Checks an object, and returns the position at its end.
@@ -71,17 +74,27 @@ impl Jobs {
         blocking(|| segment.end()).await
     }
 
-    /// Repeats a write until the store takes it.
-    async fn persist<T, F: Future<Output = Result<T>>>(&self, write: impl Fn() -> F) -> T {
+    /// Repeats the write of an object until the store takes it. Fails only if another cluster has the location.
+    async fn persist<T, F: Future<Output = Result<T>>>(
+        &self,
+        name: Name,
+        write: impl Fn() -> F,
+    ) -> Result<T> {
         let mut ticks = 1;
         loop {
-            match write().await {
+            let written = match self.confirm_tenure(name.chain.cluster, name.until).await {
+                Ok(()) => write().await,
+                Err(error) => Err(error),
+            };
+            match written {
                 Ok(result) => {
                     if ticks > 1 {
                         self.monitor.info("the store works again");
                     }
-                    return result;
+                    self.tenure.renew(name.until);
+                    return Ok(result);
                 }
+                Err(error @ (Error::Occupied(_) | Error::Overtaken(_))) => return Err(error),
                 Err(error) if self.backup.store.adapt_to(&error) => continue,
                 Err(error) => {
                     self.monitor.update(|status| status.has_refused_write = true);
@@ -98,7 +111,6 @@ impl Jobs {
     pub(super) async fn tidy(
         self,
         own: Option<ChainId>,
-        has_been_standby: bool,
         snapshot_interval: Duration,
         is_audited: bool,
     ) -> Result<Neighbours> {
@@ -110,8 +122,15 @@ impl Jobs {
         let (now, gap_max) = (self.policy.now(), times::millis(snapshot_interval).saturating_mul(2));
         // The time of the retention lags after a jump of the clock.
         let neighbours = Neighbours::find(&outline, own, times::now());
-        if let Some(own) = own.filter(|_| !has_been_standby) {
-            neighbours.admit(own.cluster, self.backup.store.location())?;
+        if let Some(own) =
+            outline.chains.iter().find(|chain| Some(chain.id) == own && !self.tenure.has_been_standby())
+        {
+            neighbours.admit(own.id.cluster, self.backup.store.location())?;
+            // A later chain is no reason to leave: this process may only have been idle since that chain began.
+            for rival in rivals(&outline, own, times::now()).into_iter().filter(|rival| precedes(rival, own))
+            {
+                self.hold_of(rival).await?;
+            }
         }
         self.monitor.other_writers(&neighbours.writers);
         let Some(retention) = self.policy.retention() else { return Ok(neighbours) };

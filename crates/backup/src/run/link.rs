@@ -49,8 +49,6 @@ pub(super) struct Link {
     pub(super) follower: Follower,
     /// The chain that begins with this link.
     pub(super) new_chain: Option<ChainId>,
-    /// Whether the source is a standby, or has been one.
-    pub(super) has_been_standby: bool,
     /// The size of the member's database at its last status.
     database_bytes: Arc<AtomicI64>,
     /// Ends when the source is fenced.
@@ -91,7 +89,17 @@ impl Jobs {
         if is_fenced(&client, &database_bytes).await {
             return Err(fenced(&endpoint));
         }
-        let has_been_standby = !source.is_etcd() && has_been_standby(&client).await;
+        if !source.is_etcd() && has_been_standby(&client).await {
+            self.tenure.note_standby();
+        }
+        // A store that fails must not stop the watch. An upload then makes up for the check.
+        if !self.tenure.has_been_standby()
+            && let Ok(Ok(chains)) = timeout(CALL_TIMEOUT, self.backup.store.chains()).await
+            && let Err(refusal @ Error::Occupied(_)) = self.check_location(source.cluster(), &chains).await
+        {
+            return Err(refusal);
+        }
+        self.tenure.covers(i64::MAX)?;
         let (follower, new_chain) = match origin {
             Origin::Chain(own, tail) => {
                 // Another process may have saved more. The source must have that history, too.
@@ -114,7 +122,7 @@ impl Jobs {
                 tokio::time::sleep(tick).await;
             }
         });
-        Ok(Link { endpoint, source, follower, new_chain, has_been_standby, database_bytes, fence })
+        Ok(Link { endpoint, source, follower, new_chain, database_bytes, fence })
     }
 }
 

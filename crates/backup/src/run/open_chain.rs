@@ -163,7 +163,12 @@ impl OpenChain {
     }
 
     /// Turns the open segment into an object, and opens the next.
-    pub(super) async fn seal(&mut self, backup: &Backup, retention: Option<Retention>) -> (Name, Vec<u8>) {
+    pub(super) async fn seal(
+        &mut self,
+        backup: &Backup,
+        retention: Option<Retention>,
+        hold_millis: Option<i64>,
+    ) -> (Name, Vec<u8>) {
         self.position.forget_old();
         let start = std::mem::replace(&mut self.start, self.position.clone());
         let (last, until) = (self.position.revision, self.position.time);
@@ -175,7 +180,7 @@ impl OpenChain {
             until,
             kind: Kind::Segment,
         };
-        let header = SegmentHeader { start, users: self.saved_users, retention };
+        let header = SegmentHeader { start, users: self.saved_users, retention, hold_millis };
         let (records, mut sealer) =
             (std::mem::take(&mut self.records), Sealer::new(&backup.keys, &name.to_string()));
         let object = blocking(move || sealer.push(&header.with(&records), true)).await;

@@ -160,7 +160,8 @@ async fn recorded_retention(backup: &Backup, chain: &Chain) -> Result<Option<Ret
     Ok(last_segment(backup, chain).await?.and_then(|segment| segment.header.retention))
 }
 
-async fn last_segment(backup: &Backup, chain: &Chain) -> Result<Option<Segment>> {
+/// The last segment of a chain, unless it is broken.
+pub(super) async fn last_segment(backup: &Backup, chain: &Chain) -> Result<Option<Segment>> {
     let Some(last) = chain.last_segment() else { return Ok(None) };
     match backup.segment(last).await {
         Err(Error::Broken { .. }) => Ok(None),

@@ -28,8 +28,8 @@ pub(super) static RUN: Command = Command::new(
              A new snapshot is also taken when the changes outgrow the last one, and when users\n\
              or roles change. Retention keeps the last snapshot before the window and everything\n\
              after it. The last state of a cluster that was restored or replaced never expires.\n\
-             The command fails if an earlier cluster was saved to the same location after this\n\
-             one had begun, unless this one is or was a standby.\n\
+             The cluster that is being saved keeps the location: the command fails for a copy\n\
+             that began beside it, and for a cluster that it has replaced, but not for a standby.\n\
              /readyz at --listen-metrics passes once this process has saved a restore point.\n\
              \n\
              Example: etcd-rs-ctl backup run s3://bucket/prod --key-file backup.key",

@@ -2,8 +2,9 @@
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::Instant;
 
 use etcd_rs_e2e::{Member, Running, Shell, Target, eventually, run};
 
@@ -58,7 +59,7 @@ fn beside(backup: &Backup, member: &Member) -> Backup {
 
 /// Regression: a copy with a shorter retention deleted the old points of production, and then passed for its successor.
 #[test]
-fn a_copy_keeps_the_points_of_production_and_exits() {
+fn a_copy_keeps_the_points_of_production() {
     run(Target::Binary, async |production| {
         let (backup, copy) = (Backup::of(Shell::ours(&production)), Member::start(Target::Binary).await);
         let running = backup.begin(&production, "--retention 30d --snapshot-interval 100ms").await;
@@ -75,25 +76,138 @@ fn a_copy_keeps_the_points_of_production_and_exits() {
         logs(&copying, "following");
         copy.put("newest", "").await;
         staging.saved(&copy).await;
+        backup.refuses("run @ --interval 100ms", "stop the other backup");
+        staging.finish(copying, &copy).await;
         let running = backup.start("");
         logs(&running, "the retention is 720h");
         logs(&running, "saved a snapshot");
-        // A cluster without a later revision might have handed over to production.
-        while copy.revision().await <= production.revision().await {
-            copy.put("more", "").await;
-        }
+        staging.refuses("run @ --interval 100ms", "its own location");
+    });
+}
+
+#[test]
+fn a_copy_that_begins_beside_production_stays_out() {
+    run(Target::Binary, async |production| {
+        let backup = Backup::of(Shell::ours(&production));
+        let copy = Member::start(Target::Binary).await;
+        let running = backup.begin(&production, "").await;
+        let staging = beside(&backup, &copy);
+        let copying = staging.start("");
+        logs(&copying, "saved a snapshot");
+        production.put("later", "").await;
         let (status, _, log) = copying.ended().await;
         assert!(!status.success() && log.concat().contains("its own location"), "{log:?}");
 
-        // Production goes on, and the copy stays out even without it.
-        production.put("later", "").await;
-        backup.saved(&production).await;
-        drop(running);
+        stop(running).await;
         let snapshots = backup.objects("snapshot");
         staging.refuses("run @ --interval 100ms", "its own location");
         assert_eq!(backup.objects("snapshot"), snapshots);
-        logs(&backup.start(""), "following");
+        // The new chain does not overlap the copy, so an export needs no choice.
+        let running = backup.start("");
+        logs(&running, "saved a snapshot");
+        backup.finish(running, &production).await;
     });
+}
+
+async fn stop(running: Running) {
+    running.signal("TERM");
+    let (status, _, log) = running.ended().await;
+    assert!(status.success(), "{log:#?}");
+}
+
+/// The files of the cluster that has the file `first`.
+fn objects_of_first(backup: &Backup, first: &Path) -> Vec<PathBuf> {
+    let cluster =
+        |file: &Path| file.parent().unwrap().file_name().unwrap().to_str().unwrap()[..16].to_owned();
+    let mut files = [backup.objects("snapshot"), backup.objects("changes")].concat();
+    files.retain(|file| cluster(file) == cluster(first));
+    files
+}
+
+/// Regression: the old hosts booted once, and the backup of their successor then exited at each start.
+#[test]
+fn a_replaced_cluster_returns_only_when_its_successor_is_not_saved() {
+    run(Target::Binary, async |old| {
+        let backup = Backup::of(Shell::ours(&old));
+        let new = Member::start(Target::Binary).await;
+        drop(backup.begin(&old, "").await);
+        let first = backup.objects("snapshot").remove(0);
+        let objects = objects_of_first(&backup, &first);
+        let successor = beside(&backup, &new);
+        let running = successor.begin(&new, "--interval 1s").await;
+        backup.refuses("run @ --interval 100ms", "stop the other backup");
+
+        // The successor keeps the location during a restart.
+        stop(running).await;
+        let returning = backup.start("");
+        logs(&returning, "waiting");
+        let running = successor.start("");
+        new.put("last", "").await;
+        let (status, _, log) = returning.ended().await;
+        assert!(!status.success() && log.concat().contains("stop the other backup"), "{log:?}");
+        assert_eq!(objects_of_first(&backup, &first), objects);
+        successor.finish(running, &new).await;
+
+        let running = backup.start("");
+        logs(&running, "saved a snapshot");
+        backup.finish(running, &old).await;
+    });
+}
+
+/// Regression: a process that had outlived its source, or a pause, continued its chain. The successor then counted as a copy.
+#[test]
+fn an_interrupted_backup_does_not_continue_its_chain_behind_a_successor() {
+    for (is_paused, is_successor_saved) in [(false, true), (false, false), (true, true), (true, false)] {
+        run(Target::Binary, async |mut old| {
+            let backup = Backup::of(Shell::ours(&old));
+            let new = Member::start(Target::Binary).await;
+            let interrupted = backup.begin(&old, "").await;
+            let first = backup.objects("snapshot").remove(0);
+            if is_paused {
+                interrupted.signal("STOP");
+            } else {
+                old.kill();
+            }
+            let began = Instant::now();
+            let successor = beside(&backup, &new);
+            let running = successor.begin(&new, "").await;
+            let objects = objects_of_first(&backup, &first);
+            let running = if is_successor_saved {
+                Some(running)
+            } else {
+                stop(running).await;
+                None
+            };
+            if is_paused {
+                // A process that misses two audits has been away.
+                eventually("a long pause", async || (began.elapsed().as_millis() > 1200).then_some(())).await;
+                interrupted.signal("CONT");
+            } else {
+                old.launch().await;
+            }
+            old.put("returned", "").await;
+            logs(&interrupted, "starting over");
+
+            let running = match running {
+                Some(running) => {
+                    let (status, _, log) = interrupted.ended().await;
+                    assert!(!status.success() && log.concat().contains("stop the other backup"), "{log:?}");
+                    // The last segment before the interruption may arrive late.
+                    assert!(objects_of_first(&backup, &first).len() <= objects.len() + 1);
+                    running
+                }
+                None => {
+                    logs(&interrupted, "saved a snapshot");
+                    backup.finish(interrupted, &old).await;
+                    let running = successor.start("");
+                    logs(&running, "saved a snapshot");
+                    running
+                }
+            };
+            new.put("last", "").await;
+            successor.finish(running, &new).await;
+        });
+    }
 }
 
 /// The former source overlaps its successor as soon as it follows it.

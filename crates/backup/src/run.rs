@@ -212,7 +212,7 @@ impl Backup {
             Some(newest) => OpenChain::resume(self, newest, &monitor).await?,
             None => None,
         };
-        let predecessor = outline.chains.last().map(|it| Predecessor { chain: it.id, revision: None });
+        let predecessor = outline.chains.last().map(|it| Predecessor { chain: it.id, end: None });
         let neighbours = Neighbours::find(&outline, None, times::now());
         let policy = Policy::new(self, &outline, &options).await?;
         policy.log(&monitor);
@@ -504,11 +504,12 @@ impl Run {
     async fn end_chain(&mut self, reason: &str, goes_on: bool) -> Result<()> {
         self.monitor.warn(&format!("a new chain begins, because {reason}"));
         self.unfollow().await?;
-        let ended =
-            self.chain.take().map(|it| Predecessor { chain: it.id, revision: Some(it.position.revision) });
-        self.predecessor = ended
-            .or(self.predecessor)
-            .map(|it| Predecessor { revision: it.revision.filter(|_| goes_on), ..it });
+        let ended = self
+            .chain
+            .take()
+            .map(|it| Predecessor { chain: it.id, end: Some((it.position.revision, it.position.time)) });
+        self.predecessor =
+            ended.or(self.predecessor).map(|it| Predecessor { end: it.end.filter(|_| goes_on), ..it });
         Ok(())
     }
 

@@ -16,7 +16,8 @@ use super::audit::Tail;
 use super::jobs::Jobs;
 use super::open_chain::last_position;
 use crate::name::ChainId;
-use crate::{Error, Result};
+use crate::times::SKEW_MILLIS;
+use crate::{Error, Result, times};
 
 /// The timeout of a call for the status. A store that is down delays the watch by as much.
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
@@ -24,6 +25,8 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 const ETCD_HASHED_BYTES_MAX: i64 = 1 << 20;
 /// A source that is this many revisions ahead was restored with `--bump-revision`, which looks like a compaction.
 const BUMP_MIN: i64 = 100_000_000;
+/// A forced start and a plain restore raise the revision to the milliseconds since this time, the start of 2026.
+const RAISE_EPOCH_MILLIS: i64 = 1_767_225_600_000;
 
 /// Where a link begins.
 #[derive(Debug)]
@@ -38,8 +41,8 @@ pub(super) enum Origin {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Predecessor {
     pub(super) chain: ChainId,
-    /// Its last revision, unless the source may have another history now.
-    pub(super) revision: Option<i64>,
+    /// Its last revision with the time, unless the source may have another history now.
+    pub(super) end: Option<(i64, i64)>,
 }
 
 #[derive(Debug)]
@@ -112,7 +115,7 @@ impl Jobs {
                 let follower = Follower::open(&self.client, &endpoint, None, tick).await?;
                 let chains =
                     timeout(CALL_TIMEOUT, self.backup.store.chains()).await.ok().and_then(Result::ok);
-                let chain = next_chain(predecessor, follower.start(), chains.as_deref());
+                let chain = next_chain(predecessor, follower.start(), chains.as_deref(), times::now());
                 (follower, Some(chain))
             }
         };
@@ -128,13 +131,18 @@ impl Jobs {
 
 /// The id of a new chain. `chains` are those in the store, if it has responded. In doubt the lineage is a new one,
 /// which only keeps more objects.
-fn next_chain(predecessor: Option<Predecessor>, start: &Position, chains: Option<&[ChainId]>) -> ChainId {
+fn next_chain(
+    predecessor: Option<Predecessor>,
+    start: &Position,
+    chains: Option<&[ChainId]>,
+    now: i64,
+) -> ChainId {
     let is_free = |lineage: &u16| !chains.unwrap_or_default().iter().any(|chain| chain.lineage() == *lineage);
     let next = predecessor.map_or(0, |it| it.chain.lineage().wrapping_add(1));
     // A stream starts before the current revision. Another process may have seen the source change its history.
     let goes_on = |it: &Predecessor| {
         it.chain.cluster == start.cluster
-            && it.revision.is_some_and(|last| (-1..BUMP_MIN).contains(&(start.revision - last)))
+            && it.end.is_some_and(|end| may_follow(end, start.revision, now))
             && is_free(&next)
     };
     let lineage = predecessor.filter(goes_on).map(|it| it.chain.lineage());
@@ -142,6 +150,13 @@ fn next_chain(predecessor: Option<Predecessor>, start: &Position, chains: Option
         Some(lineage) => ChainId::in_lineage(start.cluster, lineage),
         None => ChainId::random(start.cluster),
     }
+}
+
+/// Whether ordinary writes lead from the end of a chain to a revision. A raise by the clock is small if it follows another one
+/// closely. It shows by a revision that has caught up with the clock.
+fn may_follow((last, time): (i64, i64), revision: i64, now: i64) -> bool {
+    let raised = time - RAISE_EPOCH_MILLIS - SKEW_MILLIS..=now - RAISE_EPOCH_MILLIS + SKEW_MILLIS;
+    (-1..BUMP_MIN).contains(&(revision - last)) && !raised.contains(&revision)
 }
 
 /// The status lists the alarms as text. Unlike the call for alarms, it is no entry in the source's log.
@@ -170,13 +185,24 @@ mod tests {
     #[test]
     fn only_a_history_that_goes_on_keeps_its_lineage() {
         let chains = [3, 4].map(|lineage| ChainId::in_lineage(7, lineage));
-        let lineage = |revision, cluster, count| {
-            let predecessor = Predecessor { chain: chains[0], revision };
-            next_chain(Some(predecessor), &Position::new(cluster, 9, 0), Some(&chains[..count])).lineage()
+        let lineage = |revision: Option<i64>, cluster, count| {
+            let predecessor = Predecessor { chain: chains[0], end: revision.map(|revision| (revision, 0)) };
+            next_chain(Some(predecessor), &Position::new(cluster, 9, 0), Some(&chains[..count]), 0).lineage()
         };
         assert_eq!(lineage(Some(10), 7, 1), 3);
         assert_eq!([lineage(Some(11), 7, 1), lineage(None, 7, 1), lineage(Some(10), 8, 1)], [4; 3]);
         assert_eq!(lineage(Some(10), 7, 2), 5);
         assert_eq!(lineage(Some(9 - BUMP_MIN), 7, 1), 4);
+    }
+
+    #[test]
+    fn a_second_raise_by_the_clock_is_no_compaction() {
+        const HOUR: i64 = 3_600_000;
+        let first_raise = 32_000_000_000;
+        let end = (first_raise + 500, RAISE_EPOCH_MILLIS + first_raise + HOUR);
+        let now = end.1 + HOUR;
+        assert!(may_follow(end, first_raise + 200_000, now));
+        assert!(!may_follow(end, first_raise + HOUR + 10_000, now));
+        assert!(may_follow((2 * first_raise, end.1), 2 * first_raise + 200_000, now));
     }
 }

@@ -23,7 +23,6 @@
 //! - the lease itself filled the store.
 
 mod accounts;
-mod appends;
 mod auth;
 mod error;
 mod expire;
@@ -50,6 +49,7 @@ mod view;
 mod wait_permission;
 mod watch;
 mod write;
+mod write_queues;
 
 pub use accounts::basic_credentials;
 pub use error::Refusal;

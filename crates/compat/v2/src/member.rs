@@ -105,6 +105,9 @@ pub trait Member: Keyspace + Clone + Send + 'static {
         password: &str,
     ) -> impl Future<Output = Result<bool, Refusal>> + Send;
 
+    /// The time after which a call fails if there is no leader.
+    fn request_timeout(&self) -> Duration;
+
     /// Where the member stands.
     fn position(&self) -> Position;
 

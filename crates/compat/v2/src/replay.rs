@@ -155,7 +155,7 @@ impl Replay {
             quiet: true,
         };
         // The keys are in memory, so this never waits. A refusal changes nothing.
-        drop(write_until(self, &request, expiration).now_or_never());
+        drop(write_until(self, &request, expiration, &|| ()).now_or_never());
         Ok(())
     }
 

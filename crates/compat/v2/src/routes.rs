@@ -20,7 +20,6 @@ use crate::stats::Counters;
 use crate::view::get_node;
 use crate::wait_permission::Permitted;
 use crate::watch::watch;
-use crate::write::write;
 
 const METHODS: [Method; 5] = [Method::HEAD, Method::GET, Method::PUT, Method::POST, Method::DELETE];
 /// The depth of a path. The reads for a missing node grow with the square of its depth.
@@ -111,9 +110,7 @@ async fn answer<M: Member>(
             (index, json(StatusCode::OK, line))
         }
         _ => {
-            let is_append = request.operation == Operation::CreateInOrder;
-            let _turn = if is_append { service.appends.turn(&request.path).await } else { None };
-            let written = write(member, &request).await;
+            let written = service.write_queues.write(member, &request).await;
             counters.count(&request.operation, written.is_ok());
             let (index, event) = written?;
             (index, written_response(event, request.quiet))

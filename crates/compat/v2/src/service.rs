@@ -7,18 +7,18 @@ use bytes::Bytes;
 use futures_util::stream::BoxStream;
 use http::{HeaderValue, Method, Request, Response, StatusCode, header};
 
-use crate::appends::Appends;
 use crate::error::{Error, Number, Refusal};
 use crate::follow::follow_changes;
 use crate::member::Member;
 use crate::recent_changes::RecentChanges;
 use crate::stats::Counters;
+use crate::write_queues::WriteQueues;
 use crate::{auth, members, routes};
 
 /// The v2 API of a member. All its requests must be made through the same service, which counts them.
 #[derive(Debug, Default)]
 pub struct Service {
-    pub(crate) appends: Appends,
+    pub(crate) write_queues: WriteQueues,
     pub(crate) counters: Arc<Counters>,
     pub(crate) recent_changes: Arc<RecentChanges>,
 }

@@ -1,6 +1,7 @@
 mod auth;
 mod fake;
 mod limits;
+mod queues;
 mod replay;
 mod waits;
 

@@ -16,9 +16,13 @@ use crate::path::{NodePath, Range};
 use crate::request::{Condition, KeyRequest, Operation};
 use crate::view::{Consistency, View};
 
-/// Serves a write. Returns its revision with the event.
-pub(crate) async fn write(member: &impl Keyspace, request: &KeyRequest) -> Result<(i64, Event), Error> {
-    write_until(member, request, request.ttl.map_or(0, |ttl| time_in(ttl, now()))).await
+/// Serves a write. Returns its revision with the event. `on_defeat` is called each time that another client was faster.
+pub(crate) async fn write(
+    member: &impl Keyspace,
+    request: &KeyRequest,
+    on_defeat: &(dyn Fn() + Sync),
+) -> Result<(i64, Event), Error> {
+    write_until(member, request, request.ttl.map_or(0, |ttl| time_in(ttl, now())), on_defeat).await
 }
 
 /// Makes a write whose node expires at this time; 0 for never.
@@ -26,6 +30,7 @@ pub(crate) async fn write_until(
     member: &impl Keyspace,
     request: &KeyRequest,
     expiration: i64,
+    on_defeat: &(dyn Fn() + Sync),
 ) -> Result<(i64, Event), Error> {
     let mut lease = UnusedLease { member, id: 0 };
     // The revision at which the last transaction was decided and found something else.
@@ -88,6 +93,7 @@ pub(crate) async fn write_until(
             let revision = answer.header.map_or(0, |header| header.revision);
             return Ok((revision, plan.event(view.node, revision)));
         }
+        on_defeat();
         failed = Some(view.revision);
         consistency = Consistency::Linearizable;
     }

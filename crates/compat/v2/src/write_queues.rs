@@ -1,52 +1,106 @@
-//! Lets the appends to a directory take turns on a member.
+//! Queues the writes of a member that compete for one path: appends to a directory, and replacements of a node.
 //!
-//! Of concurrent appends, only one commits, because the names must rise in the order of their creation. Each other one would
-//! write a failed transaction to the log, and start over. The transaction alone keeps that order, so a turn is no lock.
+//! Of such concurrent writes, only one commits. Each other one would write a failed transaction to the log, and start over, so
+//! the work would grow with the square of their number. The transaction alone keeps a write correct, so a queue is no lock.
+//!
+//! A write stays in its queue as long as the queue moves. Without a leader nothing moves, and each write fails one timeout
+//! after its arrival, instead of waiting for the timeouts of all others.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Weak};
-use std::time::Duration;
+use std::pin::pin;
+use std::sync::Arc;
 
+use api::status::TIMEOUT;
+use futures_util::future::{Either, select};
 use parking_lot::Mutex;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::{Instant, sleep_until};
 
+use crate::error::{Error, Number};
+use crate::member::Member;
+use crate::node::Event;
 use crate::path::NodePath;
-
-/// Without a leader, each append waits for its own timeout instead of those of all others.
-const WAIT_MAX: Duration = Duration::from_secs(2);
+use crate::request::{KeyRequest, Operation};
+use crate::write::write;
 
 #[derive(Debug, Default)]
-pub(crate) struct Appends(Mutex<BTreeMap<String, Weak<Semaphore>>>);
+pub(crate) struct WriteQueues(Mutex<BTreeMap<NodePath, Arc<WriteQueue>>>);
 
-impl Appends {
-    /// Waits for the earlier appends to this directory. `None` if that takes too long.
-    pub(crate) async fn turn(&self, directory: &NodePath) -> Option<OwnedSemaphorePermit> {
-        tokio::time::timeout(WAIT_MAX, self.queue(directory).acquire_owned()).await.ok()?.ok()
-    }
+#[derive(Debug)]
+struct WriteQueue {
+    /// Held by the first write. Tokio's lock is fair.
+    first: tokio::sync::Mutex<()>,
+    /// When the cluster has last decided on an attempt of the first write.
+    moved: Mutex<Instant>,
+}
 
-    fn queue(&self, directory: &NodePath) -> Arc<Semaphore> {
-        let mut queues = self.0.lock();
-        queues.get(directory.as_str()).and_then(Weak::upgrade).unwrap_or_else(|| {
-            let queue = Arc::new(Semaphore::new(1));
-            queues.retain(|_, queue| queue.strong_count() > 0);
-            queues.insert(directory.as_str().to_owned(), Arc::downgrade(&queue));
-            queue
-        })
+/// The use of a queue by one write. The last one removes the queue.
+struct QueueUse<'a> {
+    queues: &'a WriteQueues,
+    path: &'a NodePath,
+    /// `None` only during the drop.
+    queue: Option<Arc<WriteQueue>>,
+}
+
+impl Drop for QueueUse<'_> {
+    fn drop(&mut self) {
+        let mut queues = self.queues.0.lock();
+        self.queue = None;
+        if queues.get(self.path).is_some_and(|queue| Arc::strong_count(queue) == 1) {
+            queues.remove(self.path);
+        }
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+impl WriteQueues {
+    /// Serves a write. Returns its revision with the event.
+    pub(crate) async fn write(
+        &self,
+        member: &impl Member,
+        request: &KeyRequest,
+    ) -> Result<(i64, Event), Error> {
+        // Any other write has a condition, which mostly refuses it after its first defeat.
+        if !matches!(request.operation, Operation::CreateInOrder | Operation::Set | Operation::Update) {
+            return write(member, request, &|| ()).await;
+        }
+        let arrived = Instant::now();
+        let empty =
+            || Arc::new(WriteQueue { first: tokio::sync::Mutex::default(), moved: Mutex::new(arrived) });
+        let queue = Arc::clone(self.0.lock().entry(request.path.clone()).or_insert_with(empty));
+        let queue_use = QueueUse { queues: self, path: &request.path, queue: Some(queue) };
+        let queue = queue_use.queue.as_deref().expect("the queue was just set");
 
-    #[tokio::test(start_paused = true)]
-    async fn an_append_waits_only_for_its_own_directory_and_not_for_ever() {
-        let (appends, [one, other]) = (Appends::default(), ["/a", "/b"].map(NodePath::new));
-        let first = appends.turn(&one).await.unwrap();
-        assert!(appends.turn(&other).await.is_some());
-        assert!(appends.turn(&one).await.is_none());
-        drop(first);
-        assert!(appends.turn(&one).await.is_some());
-        assert_eq!(appends.0.lock().len(), 1);
+        let note_move = || *queue.moved.lock() = Instant::now();
+        // The box keeps the future of each request small.
+        let attempts = Box::pin(async {
+            let written = write(member, request, &note_move).await;
+            if !written.as_ref().is_err_and(|error| error.number == Number::RaftInternal) {
+                note_move();
+            }
+            written
+        });
+        // A write that need not wait has the timeouts of its own calls.
+        if let Ok(_first) = queue.first.try_lock() {
+            return attempts.await;
+        }
+        let queued = async {
+            let _first = queue.first.lock().await;
+            attempts.await
+        };
+        let deadline = || arrived.max(*queue.moved.lock()) + member.request_timeout();
+        let stalled = async {
+            while Instant::now() < deadline() {
+                sleep_until(deadline()).await;
+            }
+        };
+        // As after any timeout, a write that has begun may still be committed.
+        match select(pin!(stalled), pin!(queued)).await {
+            Either::Left(_) => Err(Error::new(Number::RaftInternal, TIMEOUT.text(), 0)),
+            Either::Right((written, _)) => written,
+        }
+    }
+
+    #[cfg(test)]
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.lock().is_empty()
     }
 }

@@ -343,6 +343,10 @@ impl Member for V2Client {
         is_right.map_err(refusal)
     }
 
+    fn request_timeout(&self) -> Duration {
+        self.server.limits.request_timeout
+    }
+
     fn position(&self) -> Position {
         let (member, raft) = (&self.server.member, self.server.node.status());
         let header = member.header(0);

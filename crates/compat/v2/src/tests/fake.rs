@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
 
 use api::etcdserverpb::request_op::Request;
 use api::etcdserverpb::{
@@ -10,7 +11,7 @@ use api::etcdserverpb::{
 };
 use api::mvccpb::Event;
 use api::mvccpb::event::EventType;
-use api::status::{COMPACTED, NO_SPACE, PERMISSION_DENIED, Status};
+use api::status::{COMPACTED, NO_SPACE, PERMISSION_DENIED, Status, TIMEOUT};
 use bytes::Bytes;
 use futures_util::StreamExt as _;
 use futures_util::stream::{BoxStream, unfold};
@@ -20,6 +21,8 @@ use tokio::sync::watch;
 use crate::memory::Memory;
 use crate::write::{delete, put_bytes};
 use crate::{Activity, Keyspace, Member, Position, Refusal};
+
+pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(7);
 
 /// Called before each transaction, so that a test can be faster than a client.
 type Rival = Box<dyn FnMut(&Fake) + Send>;
@@ -44,6 +47,10 @@ struct State {
     /// The revision of each range, and the reservation at that time.
     reads: Vec<(i64, usize)>,
     calls: usize,
+    /// The time that a write takes. Beyond the timeout, the write is lost.
+    commit_time: Duration,
+    /// The number of transactions that a real member would have written to its log.
+    commits: usize,
     /// The changes of each revision.
     history: BTreeMap<i64, Vec<Event>>,
     leases: i64,
@@ -62,6 +69,8 @@ impl Default for State {
             reserved: None,
             reads: Vec::new(),
             calls: 0,
+            commit_time: Duration::ZERO,
+            commits: 0,
             history: BTreeMap::new(),
             leases: 0,
             revoked: Vec::new(),
@@ -117,6 +126,14 @@ impl Fake {
     /// The number of calls and watches so far.
     pub(super) fn calls(&self) -> usize {
         self.state().calls
+    }
+
+    pub(super) fn set_commit_time(&self, time: Duration) {
+        self.state().commit_time = time;
+    }
+
+    pub(super) fn commits(&self) -> usize {
+        self.state().commits
     }
 
     pub(super) fn compact(&self, revision: i64) {
@@ -176,6 +193,14 @@ impl Keyspace for Fake {
                 let request = TxnRequest::decode(&*request).unwrap();
                 let writes = |op: &RequestOp| !matches!(op.request, Some(Request::RequestRange(_)));
                 if request.success.iter().any(writes) {
+                    let commit_time = self.state().commit_time;
+                    if !commit_time.is_zero() {
+                        tokio::time::sleep(commit_time.min(REQUEST_TIMEOUT)).await;
+                    }
+                    if commit_time > REQUEST_TIMEOUT {
+                        return Err(refusal(TIMEOUT));
+                    }
+                    self.state().commits += 1;
                     let rival = self.rival.lock().unwrap().take();
                     rival.into_iter().for_each(|mut rival| rival(self));
                     let mut state = self.state();
@@ -283,6 +308,10 @@ impl Member for Fake {
 
     async fn verify(&self, _: &str, hash: Option<&str>, password: &str) -> Result<bool, Refusal> {
         Ok(hash.is_some_and(|hash| hash == format!("hash of {password}")))
+    }
+
+    fn request_timeout(&self) -> Duration {
+        REQUEST_TIMEOUT
     }
 
     fn position(&self) -> Position {

@@ -38,6 +38,7 @@ mod snapshot;
 pub(crate) mod store;
 mod traced;
 mod v2;
+mod v2_deletes;
 mod watch;
 
 use std::future::Future;

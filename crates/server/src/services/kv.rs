@@ -16,7 +16,9 @@ use state::{Command, OpOutput, Output, Permit, TxnOutput, compaction_key, nested
 
 use super::caller::{Caller, ReadRight};
 use super::route::Written::{Applied, Forwarded};
-use super::{GrpcResponse, GrpcServer, ReadScope, check, clients, decode, encode, list, memory, route};
+use super::{
+    GrpcResponse, GrpcServer, ReadScope, check, clients, decode, encode, list, memory, route, v2_deletes,
+};
 use crate::admission::{SMALL_BYTES, Share};
 use crate::grpc::pairs::PairCutter;
 use crate::grpc::{Failure, Framed, pieces};
@@ -283,7 +285,12 @@ pub(super) async fn answer_delete(
     let request: &DeleteRangeRequest = &decode(&raw)?;
     check::delete_range(request)?;
     let ask = |permit: Permit<'_>| permit.delete_range(request);
-    let command = server.authorize_write(caller, Command::delete_range(raw.clone()), ask).await?;
+    let split = server.v2.as_ref().and_then(|_| v2_deletes::split_delete(request));
+    let (call, command) = match &split {
+        Some(txn) => ((Method::Txn, txn), Command::txn(txn.clone())),
+        None => ((Method::DeleteRange, &raw), Command::delete_range(raw.clone())),
+    };
+    let command = server.authorize_write(caller, command, ask).await?;
     let (mut share, mut began) = (Share::default(), None);
     if request.prev_kv {
         began = in_parts.then(|| server.member.clock.now());
@@ -297,7 +304,9 @@ pub(super) async fn answer_delete(
         memory::admit_response(server, bytes, |_| true)?;
         share = server.reserve(caller, bytes).await;
     }
-    match server.write(caller, (Method::DeleteRange, &raw), 0, command, ask).await? {
+    let written = server.write(caller, call, 0, command, ask).await?;
+    let written = if split.is_some() { v2_deletes::join_delete(written)? } else { written };
+    match written {
         Forwarded(response) => Ok(GrpcResponse::One(share.hold(response))),
         Applied(Output::DeleteRange { revision, deleted, prevs }) => {
             let head =
@@ -334,15 +343,19 @@ pub(super) async fn txn(server: &Arc<GrpcServer>, caller: &Caller, raw: Bytes) -
         (Applied(output), share)
     } else {
         let ask = |permit: Permit<'_>| permit.txn(&request);
-        let command = server.authorize_write(caller, Command::txn(raw.clone()), ask).await?;
+        let split = split_around_v2(server, &request)?;
+        let proposed = split.as_ref().map_or(&raw, |split| &split.raw);
+        let command = server.authorize_write(caller, Command::txn(proposed.clone()), ask).await?;
         memory::admit_write(server, |reader| !may_be_exempt && memory::txn_grows(reader, &request))?;
         let (share, _) = reserve(server, caller, &request).await?;
-        let call = (Method::Txn, &raw);
+        let is_forwarded_whole = split.as_ref().is_none_or(|split| !split.is_valid);
+        let call = (Method::Txn, if is_forwarded_whole { &raw } else { proposed });
         let written = match may_be_exempt {
             true => Box::pin(route::compaction_key::write(server, caller, call, cost, command, ask)).await?,
             false => server.write(caller, call, cost, command, ask).await?,
         };
-        (written, share)
+        let is_whole = split.is_none() || is_forwarded_whole && matches!(written, Forwarded(_));
+        (if is_whole { written } else { v2_deletes::join_txn(&request, written)? }, share)
     };
     match answer {
         Forwarded(response) => {
@@ -359,6 +372,23 @@ pub(super) async fn txn(server: &Arc<GrpcServer>, caller: &Caller, raw: Bytes) -
         Applied(Output::TooLarge { bytes, bytes_max }) => Err(Failure::too_large_to_send(bytes, bytes_max)),
         Applied(other) => Err(mismatched(&other)),
     }
+}
+
+/// A transaction whose deletes [skip the v2 keys](v2_deletes).
+struct SplitTxn {
+    raw: Bytes,
+    /// Whether a client could send it. Otherwise a standby forwards the original, and leaves the split to its source.
+    is_valid: bool,
+}
+
+fn split_around_v2(server: &GrpcServer, request: &TxnRequest) -> Result<Option<SplitTxn>, Failure> {
+    if server.v2.is_none() {
+        return Ok(None);
+    }
+    Ok(v2_deletes::split_txn(request)?.map(|split| SplitTxn {
+        raw: split.encode_to_vec().into(),
+        is_valid: check::txn(&split, server.limits.txn_ops).is_ok(),
+    }))
 }
 
 /// Counts the ranges of a transaction that were read.

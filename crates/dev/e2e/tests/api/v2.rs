@@ -5,6 +5,7 @@
 //! additional one.
 
 mod clients;
+mod deletes;
 mod limits;
 
 use std::time::Duration;

@@ -223,20 +223,20 @@ impl Standby {
             () = self.lacks_users() => {}
         }
         // The link reports a source that does not respond, which is no reason for a backoff.
-        if self.has_users_of(&member.source).await == Ok(Some(false)) {
+        if self.has_users_at(&member).await == Ok(Some(false)) {
             self.copy_users(&member).await?;
         }
         Ok(())
     }
 
-    /// Compares the data if that is due, and then also copies the users of an etcd 3.4.
+    /// Compares the data if that is due, and then also copies the users of a source that does not show their changes.
     async fn check_data(&self, member: Arc<SourceMember>) -> Result<(), Failure> {
         let last = self.following().await.comparison;
         let interval = self.member.host.limit("standby comparison seconds", COMPARISON_SECONDS) as u64;
         if last.is_some_and(|last| last.time.abs_diff(self.unix_seconds()) < interval) {
             return Ok(());
         }
-        if last.is_some() && self.has_users_of(&member.source).await?.is_none() {
+        if last.is_some() && self.has_users_at(&member).await?.is_none() {
             self.copy_users(&member).await?;
         }
         self.verify(&member).await

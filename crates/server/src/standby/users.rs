@@ -5,8 +5,12 @@
 
 use std::time::Duration;
 
+use api::etcdserverpb::AuthenticateRequest;
 use api::internal::standby_command::Step;
+use api::{Method, status};
 use changes::{Source, UsersVersion};
+use diagnosis::Scrape;
+use prost::Message as _;
 use tokio::time::Instant;
 
 use super::link::SourceMember;
@@ -46,13 +50,42 @@ impl Standby {
         UsersVersion { revision: rules.revision(), enabled: rules.enabled() }
     }
 
+    /// The users of the source, for a comparison with `own`; `None` for an etcd 3.4 whose metrics do not tell.
+    async fn users_at(
+        &self,
+        member: &SourceMember,
+        own: UsersVersion,
+    ) -> Result<Option<UsersVersion>, Failure> {
+        if let Some(users) = member.source.users().await? {
+            return Ok(Some(users));
+        }
+        // The metric is no linearizable read, but the member has all earlier changes once it has served one.
+        member.source.revision().await?;
+        let metrics = self.link.dialer.metrics(&member.url).await;
+        let Some(revision) = metrics.ok().as_deref().and_then(auth_revision) else { return Ok(None) };
+        // `auth disable` raises the revision, but `auth enable` does not.
+        let enabled = own.enabled || self.asks_for_logins(&member.source).await?;
+        Ok(Some(UsersVersion { revision, enabled }))
+    }
+
+    /// Whether a source has authentication, by its refusal of a login without a name. It logs that refusal only if it has.
+    async fn asks_for_logins(&self, source: &Source) -> Result<bool, Failure> {
+        let request = AuthenticateRequest::default().encode_to_vec().into();
+        let login = source.client().call_encoded(Method::Authenticate.path(), request);
+        match within(self.request_timeout, login).await {
+            Err(failure) if failure.text == status::AUTH_NOT_ENABLED.text() => Ok(false),
+            Err(failure) if failure.text != status::AUTH_FAILED.text() => Err(failure),
+            _ => Ok(true),
+        }
+    }
+
     /// Notes when the users of the source begin to differ.
     pub(super) async fn watch_users(&self, generation: u64) {
         loop {
             let member = self.link.member(generation).await;
             // Before the call, so that a late response is not compared with a newer copy.
             let own = self.own_users();
-            if let Ok(Some(wanted)) = member.source.users().await {
+            if let Ok(Some(wanted)) = self.users_at(&member, own).await {
                 let earlier = self.old_rights().filter(|_| wanted.enabled);
                 let old = earlier.unwrap_or(OldUsers { since: Instant::now(), own, wanted });
                 self.old_users.send_replace((own != wanted).then_some(old));
@@ -105,9 +138,16 @@ impl Standby {
         }
     }
 
-    /// Whether the users and roles are those of the source; `None` for etcd 3.4, which does not tell.
+    /// Whether the users and roles are those of the source; `None` for etcd 3.4, whose API does not tell. A promotion relies on
+    /// this, because writes must not wait for a page of metrics.
     pub(super) async fn has_users_of(&self, source: &Source) -> Result<Option<bool>, Failure> {
         Ok(source.users().await?.map(|found| found == self.own_users()))
+    }
+
+    /// Like [`has_users_of`](Self::has_users_of), but also reads the metrics of an etcd 3.4.
+    pub(super) async fn has_users_at(&self, member: &SourceMember) -> Result<Option<bool>, Failure> {
+        let own = self.own_users();
+        Ok(self.users_at(member, own).await?.map(|found| found == own))
     }
 
     /// Replaces the users and roles. Only a snapshot has the hashes of the passwords.
@@ -130,9 +170,25 @@ impl Standby {
     }
 }
 
+/// The auth revision in the metrics of a member, which etcd has from 3.4.8 on. A proxy's own page has no member.
+fn auth_revision(metrics: &str) -> Option<u64> {
+    let scrape = Scrape::parse(metrics);
+    scrape.member_id()?;
+    let revision = scrape.value("etcd_debugging_auth_revision")?.ok()?;
+    format!("{revision:.0}").parse().ok().filter(|revision| *revision > 0)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_auth_revision_is_read_from_the_metrics_of_a_member() {
+        let member = "etcd_server_id{server_id=\"ab\"} 1\n";
+        let page = |value: &str| auth_revision(&format!("etcd_debugging_auth_revision {value}\n{member}"));
+        assert_eq!(["3", "1.234567e+06", "0", "NaN"].map(page), [Some(3), Some(1_234_567), None, None]);
+        assert_eq!([member, "etcd_debugging_auth_revision 3"].map(auth_revision), [None, None]);
+    }
 
     #[test]
     fn users_are_old_until_the_first_missed_change_arrives() {

@@ -123,9 +123,7 @@ async fn a_standby_checks_permissions_and_takes_users_from_its_source(target: Ta
         fails(&root, line, "make the change at its source").await;
     }
     succeeds(&admin, "user add bob:pw").await;
-    if target.is_since("3.5", "users that reach a standby before its promotion") {
-        eventually("the new user", async || standby.authenticate("bob", "pw").await.ok()).await;
-    }
+    eventually("the new user", async || standby.authenticate("bob", "pw").await.ok()).await;
     let kept = Session::login(&standby, "root", "secret").await;
     let ended = Session::login(&standby, "ann", "pw").await;
     let create = pb::WatchCreateRequest { key: "a".into(), ..Default::default() };
@@ -141,6 +139,37 @@ async fn a_standby_checks_permissions_and_takes_users_from_its_source(target: Ta
     assert_eq!(ended.kv().range(get("a")).await.unwrap_err().message(), "etcdserver: invalid auth token");
     fails(&ann, "put a 2", "permission denied").await;
     succeeds(&root, "user delete ann").await;
+}
+
+/// Regression: a standby of etcd 3.4 noticed these changes only after an hour, and meanwhile wrote to the source as root.
+#[test]
+fn a_standby_notices_changes_of_users_in_a_real_etcd_without_auth_status() {
+    e2e::run(Target::Real, async |source| {
+        let anonymous = Shell::ours(&source);
+        for line in
+            ["user add root:pw", "user grant-role root root", "user add ann:pw", "user grant-role ann root"]
+        {
+            succeeds(&anonymous, line).await;
+        }
+        let standby = standby_of(&source, &["--standby-user=root:pw", "--election-timeout=500"]).await;
+        let is_refused = async |session: &Session| session.kv().put(put("k", "")).await.err();
+        let nobody = Session::anonymous(&standby);
+        assert!(is_refused(&nobody).await.is_none());
+
+        succeeds(&anonymous, "auth enable").await;
+        let token = eventually("a login", async || standby.authenticate("ann", "pw").await.ok()).await;
+        assert_eq!(is_refused(&nobody).await.unwrap().message(), "etcdserver: user name is empty");
+        let ann = Session::with_token(&standby, &token);
+        assert!(is_refused(&ann).await.is_none());
+
+        let admin = Shell::ours(&source).with(&["--user=root:pw"]);
+        succeeds(&admin, "user delete ann").await;
+        eventually("the refusal of the deleted user", async || is_refused(&ann).await).await;
+        assert!(ann.kv().range(get("k")).await.is_err());
+
+        succeeds(&admin, "auth disable").await;
+        eventually("an anonymous put", async || is_refused(&nobody).await.is_none().then_some(())).await;
+    });
 }
 
 /// Regression: both clusters waited for the log index in a token of the other, and a refused password looked like a

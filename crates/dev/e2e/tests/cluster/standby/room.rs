@@ -30,9 +30,6 @@ async fn small_standby(source: &Member, flags: &[&str]) -> Cluster {
 
 /// Regression: each download filled the disk and failed, and a deleted user kept writing to the source.
 async fn users_need_little_room_and_old_users_end_the_forwarding(target: Target) {
-    if !target.is_since("3.5", "users that reach a standby before its promotion") {
-        return;
-    }
     let mut source = large_source(target).await;
     Session::anonymous(&source).enable("secret").await;
     let admin = Shell::ours(&source).with(&["--user=root:secret"]);

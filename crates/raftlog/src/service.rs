@@ -116,6 +116,13 @@ impl PeerService {
         headers::caller_urls(headers)
     }
 
+    /// The cluster id that a request reports, if it is a call that only a leader makes. The id is not verified.
+    #[doc(hidden)]
+    pub fn leader_cluster(path: &str, headers: &HeaderMap) -> Option<u64> {
+        let is_of_leader = [wire::APPEND, wire::HEARTBEAT, wire::SNAPSHOT_OFFER].contains(&path);
+        Parties::read(headers).filter(|_| is_of_leader).map(|parties| parties.cluster)
+    }
+
     /// Handles an HTTP/2 request.
     pub async fn serve<B>(&self, request: HttpRequest<B>) -> HttpResponse<Body>
     where

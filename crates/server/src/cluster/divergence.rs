@@ -329,20 +329,26 @@ pub(crate) async fn told(member: &Arc<MemberState>, diverged: Diverged) -> Fence
     if hash == majority || member.applied.hashes().at(index) != Some(hash) {
         return Fenced { is_fenced: false };
     }
-    let (id, data_dir) = (member.member_id, member.data_dir.clone());
+    let id = member.member_id;
     let why = format!(
         "member {id} has diverged from the majority: its rolling hash at entry {index} is \
          {hash:016x}, theirs is {majority:016x}; it stops serving clients. Run `etcd-rs-ctl member remove {id}` on \
          another member, move {} aside, and add this member again. If its data is the right one, see docs/recovery.md",
-        data_dir.display()
+        member.data_dir.display()
     );
+    stop_for_good(member, why).await;
+    Fenced { is_fenced: true }
+}
+
+/// Stops the member, and records the reason in its data directory. Only `--force-new-cluster` starts it again.
+pub(crate) async fn stop_for_good(member: &MemberState, why: String) {
+    let data_dir = member.data_dir.clone();
     let record = why.clone();
     let recorded = member.host.blocking(move || datadir::data_dir::fence(&data_dir, &record)).await;
     if let Ok(Err(error)) = recorded {
         tracing::error!(%error, "cannot record why this member stops");
     }
     member.diverged.send_replace(Some(why));
-    Fenced { is_fenced: true }
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@
 
 mod empty_port;
 mod http;
+mod second_cluster;
 
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
@@ -69,6 +70,8 @@ struct PortState {
     founding: OnceLock<(ClusterId, Vec<MemberRecord>)>,
     empty: EmptyPort,
     serving: OnceLock<ServedMember>,
+    /// Set when the member begins to stop as a [second cluster](second_cluster).
+    second_cluster: OnceLock<()>,
 }
 
 /// A source, and a sender that keeps a channel open until the last call has ended.

@@ -1,11 +1,11 @@
-//! Refuses a single-member cluster whose `--initial-cluster` describes another cluster.
+//! Refuses a single-member cluster whose `--initial-cluster` describes another cluster, unless it has served its keys.
 //!
-//! A restore without the cluster flags gives such a directory. If each host of the list has one, each would serve its
-//! own cluster. A cluster that has shrunk or was forced may have any list, because the list counts only at the first start.
+//! A restore without the cluster flags gives such a directory, and so does a first start before the member was configured.
+//! If each host of the list has one, each would serve its own cluster. A member that has served keys may have any list:
+//! some tools grow a cluster that way. So may a cluster that has shrunk or was forced.
 
 use datadir::Origin;
 
-use super::check_files::CheckedFiles;
 use crate::cluster::bootstrap::InitialCluster;
 use crate::config::Config;
 use crate::error::{Error, Result};
@@ -20,32 +20,34 @@ pub fn lists_only_others(config: &Config, peer_urls: &[String]) -> bool {
     })
 }
 
+/// Checks a member that has no log yet.
+///
 /// # Errors
-/// Fails if the cluster has only ever had this member, and the list has several members but none with its peer URLs.
-pub(super) async fn check(
-    config: &Config,
-    member: &MemberState,
-    origin: &Origin,
-    files: &CheckedFiles,
-) -> Result<()> {
-    let mut members: Vec<_> = member.members.list().into_iter().map(|one| one.peer_ur_ls).collect();
-    if members.is_empty() {
-        members.extend(origin.members.iter().map(|one| one.peer_urls.clone()));
+/// Fails if it is the only initial member, and the list has several members but none with its peer URLs.
+pub(super) fn check_unused(config: &Config, origin: &Origin) -> Result<()> {
+    match &origin.members[..] {
+        [only] if !origin.joined && !config.force_new_cluster => check(config, &only.peer_urls),
+        _ => Ok(()),
     }
-    let [urls] = &members[..] else { return Ok(()) };
+}
+
+/// Checks a member that has applied its log. Before that, a crash may hide its keys and its other members.
+///
+/// # Errors
+/// Fails if the cluster has no keys and has only ever had this member, and the list has several members but none with
+/// its peer URLs.
+pub(super) fn check_empty(config: &Config, member: &MemberState) -> Result<()> {
     let (_, forced_mark, _) = member.life.stored();
-    let is_forced = config.force_new_cluster || forced_mark != 0;
-    let had_others = origin.joined || !member.members.removed().is_empty();
-    if !lists_only_others(config, urls) || is_forced || had_others {
-        return Ok(());
+    let is_unused = member.reader.keys() == 0 && forced_mark == 0 && member.members.removed().is_empty();
+    match &member.members.list()[..] {
+        [only] if is_unused => check(config, &only.peer_ur_ls),
+        _ => Ok(()),
     }
-    // After a crash, only the log may have a new member or a new URL.
-    for membership in files.memberships().await? {
-        if membership.members.len() > 1
-            || membership.members.values().any(|one| !lists_only_others(config, &one.peer_urls))
-        {
-            return Ok(());
-        }
+}
+
+fn check(config: &Config, peer_urls: &[String]) -> Result<()> {
+    if !lists_only_others(config, peer_urls) {
+        return Ok(());
     }
     Err(Error::config(format!(
         "{} holds a cluster whose only member is {}, but --initial-cluster lists other members. Each of their hosts could \
@@ -53,6 +55,6 @@ pub(super) async fn check(
          have just restored a snapshot, move this directory aside, and restore it on each host with --name, \
          --initial-cluster and --initial-advertise-peer-urls",
         config.data_dir.display(),
-        urls.join(",")
+        peer_urls.join(",")
     )))
 }

@@ -139,8 +139,8 @@ async fn open(
     if parts.member.members.role() == MemberRole::Removed && !config.force_new_cluster {
         return Err(Error::Removed);
     }
-    if has_files {
-        sole_member::check(&config, &parts.member, &origin, &files).await?;
+    if has_files && files.member_id().is_none() {
+        sole_member::check_unused(&config, &origin)?;
     }
     let members = &parts.member.members;
     versions::check(members.version().as_deref(), members.downgrade().as_deref())?;

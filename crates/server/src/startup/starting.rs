@@ -110,6 +110,7 @@ impl Starting {
             server.start_listener(serve::metrics(listener, joined.memory.clone(), answer, stop.clone()));
         }
         joined.get_ready(server, founders, initialized).await?;
+        super::sole_member::check_empty(&joined.config, &joined.member)?;
         joined.check_role().await?;
         if let Some(root_password) = root_password {
             Box::pin(root_password.enforce(&joined.member)).await?;

@@ -1,5 +1,7 @@
 //! The initial members of a cluster: bootstrap, and restarts after data loss.
 
+use std::process::Command;
+
 use etcd_rs_server::{ClusterState, Config, Server};
 
 use crate::cluster::{Cluster, TEST_TIMEOUT, eventually, get, peer_url, refusal, retry_while_unhealthy};
@@ -104,9 +106,80 @@ async fn a_sole_initial_member_without_data_exits_while_its_cluster_calls() {
     cluster.end().await;
 }
 
-/// Regression: three hosts that were restored without the cluster flags became three clusters.
+/// Regression: after a power failure that member started before the others, and stayed a second cluster.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_that_was_always_alone_exits_if_the_list_has_only_others() {
+async fn a_sole_initial_member_that_began_empty_stops_when_the_leader_of_its_cluster_calls() {
+    let mut cluster = Cluster::start(&["a"]).await;
+    let first = cluster.config("a", ClusterState::New);
+    cluster.grow("a", &["b", "c"]).await;
+    for name in ["a", "b", "c"] {
+        cluster.stop(name).await;
+    }
+    std::fs::remove_dir_all(&first.data_dir).unwrap();
+    cluster.start_all(vec![first.clone()]).await;
+    cluster.put("a", "second").await.unwrap();
+
+    let others = ["b", "c"].map(|name| cluster.config(name, ClusterState::Existing));
+    cluster.start_all(others.into()).await;
+    let (mut server, _) = cluster.running.remove("a").unwrap();
+    let failed = tokio::time::timeout(TEST_TIMEOUT, server.failed()).await.unwrap().to_string();
+    assert!(failed.contains("bootstrapped a second cluster"), "{failed}");
+    server.shutdown().await.unwrap();
+    assert_eq!(refusal(first.clone()).await, failed);
+
+    // The operator keeps the second cluster, although the first one still calls.
+    for force_new_cluster in [true, false] {
+        cluster.start_all(vec![Config { force_new_cluster, ..first.clone() }]).await;
+        assert_eq!(cluster.count("a", "second", false).await, Ok(1));
+        cluster.stop("a").await;
+    }
+    cluster.end().await;
+}
+
+/// The same calls reach the first member of a grown cluster, whose state lacks the others after a crash.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_sole_initial_member_follows_a_leader_that_only_its_log_has() {
+    let mut cluster = Cluster::start(&["a"]).await;
+    cluster.stop("a").await;
+    let state = cluster.dir.path().join("a/member/state");
+    let older = cluster.dir.path().join("older");
+    assert!(Command::new("cp").arg("-r").args([&state, &older]).status().unwrap().success());
+    let first = Config { snapshot_catchup_entries: 5000, ..cluster.config("a", ClusterState::New) };
+    cluster.start_all(vec![first.clone()]).await;
+    cluster.grow("a", &["b", "c"]).await;
+    cluster.stop("a").await;
+    std::fs::remove_dir_all(&state).unwrap();
+    std::fs::rename(older, state).unwrap();
+    cluster.leader().await;
+    cluster.start_all(vec![first]).await;
+    cluster.put("a", "k").await.unwrap();
+    cluster.end().await;
+}
+
+/// Regression: a tool grows a cluster by restarting its sole member with a new URL and the final list.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_sole_member_that_has_served_keys_starts_with_any_list() {
+    let mut cluster = Cluster::start(&["a"]).await;
+    cluster.stop("a").await;
+    let state = cluster.dir.path().join("a/member/state");
+    let empty = cluster.dir.path().join("empty");
+    assert!(Command::new("cp").arg("-r").args([&state, &empty]).status().unwrap().success());
+    let alone = Config { snapshot_catchup_entries: 5000, ..cluster.config("a", ClusterState::New) };
+    cluster.start_all(vec![alone.clone()]).await;
+    cluster.put("a", "k").await.unwrap();
+    cluster.stop("a").await;
+    // As after a crash, only the log has the key.
+    std::fs::remove_dir_all(&state).unwrap();
+    std::fs::rename(empty, state).unwrap();
+    let initial_cluster = "a=http://127.0.0.1:1,b=http://127.0.0.1:2".to_owned();
+    cluster.start_all(vec![Config { initial_cluster, ..alone }]).await;
+    assert_eq!(cluster.count("a", "k", false).await, Ok(1));
+    cluster.end().await;
+}
+
+/// Regression: three hosts whose members had started before they were configured became three clusters.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_empty_member_that_was_always_alone_exits_if_the_list_has_only_others() {
     let mut cluster = Cluster::start(&["a"]).await;
     let alone = cluster.config("a", ClusterState::New);
     let with_list = |list: &str| Config { initial_cluster: list.to_owned(), ..alone.clone() };

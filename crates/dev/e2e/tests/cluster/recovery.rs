@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use api::etcdserverpb as pb;
 
-use crate::e2e::{Cluster, Member, Shell, eventually, get, programs, put};
+use crate::e2e::{Cluster, Member, Shell, Target, eventually, get, programs, put};
 use crate::faults;
 
 /// Puts the key `k`, also if an election is in progress.
@@ -39,6 +39,31 @@ fn restore(cluster: &mut Cluster, number: usize, backup: &Path) {
     restore.args(["--name", member.name(), "--initial-cluster", &all]);
     let output = restore.args(["--initial-advertise-peer-urls", member.peer_url()]).output().unwrap();
     assert!(output.status.success(), "{output:?}");
+}
+
+/// Regression: three hosts that were restored without the cluster flags became three clusters.
+#[test]
+fn a_sole_member_may_list_only_others_once_it_has_served_since_its_restore() {
+    crate::e2e::run_alone(async {
+        let source = Member::start(Target::Binary).await;
+        write(&source, "v").await;
+        let (mut member, output) = Member::restored(Target::Binary, &back_up(&source), &[]);
+        assert!(output.status.success(), "{output:?}");
+        let others = &["--initial-cluster=a=http://127.0.0.1:1,b=http://127.0.0.1:2"];
+        for round in 0..2 {
+            member.set_flags(others);
+            member.begin().await;
+            assert!(!eventually("the refusal", async || member.ended()).await.success());
+            member.kill();
+            logs(&member, "but --initial-cluster lists other members", round).await;
+        }
+        for flags in [&[][..], others] {
+            member.set_flags(flags);
+            member.launch().await;
+            assert_eq!(read(&member).await, "v");
+            member.kill();
+        }
+    });
 }
 
 async fn start_together(cluster: &mut Cluster, numbers: &[usize]) {

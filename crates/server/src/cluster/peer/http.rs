@@ -15,7 +15,7 @@ use raftlog::PeerService;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::{PeerSource, PortState, ServedMember};
+use super::{PeerSource, PortState, ServedMember, second_cluster};
 use crate::cluster::membership::joining::JoinError;
 use crate::cluster::{clock_drift, join_call, starting_status};
 use crate::transport::serve::HEAD_TIMEOUT;
@@ -42,6 +42,7 @@ pub(super) async fn answer(port_state: Arc<PortState>, request: Request<Incoming
     };
     let path = request.uri().path();
     if path.starts_with(PeerService::PREFIX) {
+        second_cluster::stop_if_called(source, &port_state.second_cluster, &request);
         return source.log.serve(request).await.map(|body| body.map_err(Into::into).boxed_unsync());
     }
     let about_cluster = path.starts_with("/members") || path.starts_with("/downgrade/");

@@ -20,7 +20,8 @@ const FORMAT: u32 = 1;
 /// If this file exists, the member has diverged and its data must not be served. It contains the reason.
 pub(crate) const DIVERGED: &str = "DIVERGED";
 
-/// Exists from a start with `--force-new-cluster` until the next start without it.
+/// Exists from a start with `--force-new-cluster` until the next start without it, or a stop without it in the
+/// configuration file.
 const FORCED: &str = "FORCED";
 
 /// Contains the location of the log, and exists once the log was created. So a missing log can be
@@ -118,7 +119,7 @@ impl DataDir {
     /// restore, or has diverged.
     pub fn open(data_dir: &Path) -> Result<Self> {
         let opened = Self::open_to_force(data_dir)?;
-        remove_synced(&opened.member.join(FORCED))?;
+        opened.forget_forced()?;
         opened.check_not_diverged()?;
         Ok(opened)
     }
@@ -174,6 +175,11 @@ impl DataDir {
     pub fn remember_forced(&self) -> Result<()> {
         remove_synced(&self.member.join(DIVERGED))?;
         if self.was_forced() { Ok(()) } else { write_synced(&self.member.join(FORCED), b"") }
+    }
+
+    /// Ends the record of a [forced start](Self::was_forced).
+    pub fn forget_forced(&self) -> Result<()> {
+        remove_synced(&self.member.join(FORCED))
     }
 
     /// The directory of the log, which may be outside the data directory.

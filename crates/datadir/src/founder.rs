@@ -8,7 +8,7 @@ use api::{ClusterId, MemberId};
 use backend::Backend;
 use bytes::Bytes;
 use ring::digest::{SHA256, digest};
-use state::{AppliedMeta, Entry, Life, PrefixQuotas, Standby};
+use state::{AppliedMeta, Entry, Life, PrefixQuotas, RAISE_DUE, Standby};
 
 use crate::error::{Error, Result};
 use crate::owner::{Owner, first_missing};
@@ -20,13 +20,15 @@ pub struct Founder {
     pub(crate) identity: Identity,
     origin: Origin,
     incarnation: u64,
+    /// Whether the new cluster [raises the revision](state::raise) before it serves.
+    pub(crate) is_raise_due: bool,
 }
 
 impl Founder {
     /// Creates a founder. `incarnation` is a random number other than 0, which identifies the new [`Life`].
     #[must_use]
     pub const fn new(identity: Identity, origin: Origin, incarnation: u64) -> Self {
-        Self { identity, origin, incarnation }
+        Self { identity, origin, incarnation, is_raise_due: false }
     }
 
     /// Returns this founder with the IDs of an old cluster, or `None` if an initial member has peer URLs that no
@@ -122,11 +124,17 @@ impl Founder {
     ) -> Result<()> {
         let mut meta = AppliedMeta::default();
         meta.features = PrefixQuotas::open(backend)?.features() | Standby::open(backend)?.features();
+        let mut migrated = migrated;
+        if self.is_raise_due {
+            meta.features |= RAISE_DUE;
+            // A member that was restored without the mark belongs to another life.
+            migrated = !migrated;
+        }
         let entry = Entry::new(term, 0, Bytes::new());
         meta.advance(&entry, [revision.cast_unsigned(), keys, migrated]);
         let mut tx = backend.begin();
         meta.record(&mut tx);
-        Life::begin(&mut tx, self.identity.member_id, self.incarnation, meta.hash());
+        Life::begin(&mut tx, self.identity.member_id, self.incarnation, meta.hash(), self.is_raise_due);
         backend.commit(tx)?;
         backend.flush()?;
         Ok(())

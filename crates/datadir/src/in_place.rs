@@ -6,7 +6,7 @@
 //! member.part/member ─rename───► member
 //! ```
 //!
-//! The conversion raises the revision like any restore, unless etcdutl has done so.
+//! The cluster then raises the revision as after any restore, unless etcdutl has done so.
 //!
 //! All members of a restored cluster have the same state, so each can convert its own directory. That no longer holds
 //! after etcd has run: a member may lack committed entries, so the operator must choose the directory to convert.

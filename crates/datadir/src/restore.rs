@@ -25,9 +25,9 @@ use crate::etcd_dir::{EtcdDir, ever_known};
 use crate::etcd_members::Members;
 use crate::{Founder, import, unfinished, v2_keys, verify};
 
-/// How far a restore raises the revision by default. Clients may have seen revisions after the snapshot's, and only a compacted
-/// revision makes them list again. All members must get the same revision, so this is a constant.
-pub const DEFAULT_REVISION_BUMP: i64 = 1_000_000_000;
+/// In place of a number of revisions, this lets the restored cluster [raise its revision](state::raise) by the clock, before
+/// it serves its first client.
+pub const DEFAULT_REVISION_BUMP: i64 = -1;
 
 /// The source and the target of a restore.
 #[derive(Clone, Debug)]
@@ -41,7 +41,8 @@ pub struct RestoreOptions {
     pub wal_dir: Option<PathBuf>,
     /// Whether to skip the hash check. A database file has no hash.
     pub skip_hash_check: bool,
-    /// The number by which the revision is increased. All earlier revisions are then compacted. `None` keeps the history.
+    /// The number by which the revision is increased, or [`DEFAULT_REVISION_BUMP`]. All earlier revisions are then compacted.
+    /// `None` keeps the history.
     pub bump_revision: Option<i64>,
     /// Unless this is empty, only the keys with these prefixes are restored, with their history and leases. The revision,
     /// users and roles are those of the whole snapshot.
@@ -49,7 +50,7 @@ pub struct RestoreOptions {
 }
 
 impl RestoreOptions {
-    /// Creates options that check the hash, and raise the revision by [`DEFAULT_REVISION_BUMP`].
+    /// Creates options that check the hash, and raise the revision with [`DEFAULT_REVISION_BUMP`].
     #[must_use]
     pub const fn new(snapshot: PathBuf, data_dir: PathBuf) -> Self {
         Self {
@@ -67,7 +68,7 @@ impl RestoreOptions {
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Restored {
-    /// The current revision of the store.
+    /// The revision of the store, before the raise of [`DEFAULT_REVISION_BUMP`].
     pub revision: i64,
     /// The number of keys.
     pub keys: u64,
@@ -92,12 +93,15 @@ pub async fn restore(options: &RestoreOptions, founder: &Founder) -> Result<Rest
     // A wrong hash is the cause of any other error.
     let check_hash = || if options.skip_hash_check { Ok(()) } else { verify::check_hash(&options.snapshot) };
     let reader = Reader::open(&options.snapshot).or_else(|error| check_hash().and(Err(error.into())))?;
+    let mut founder = founder.clone();
+    founder.is_raise_due = options.bump_revision == Some(DEFAULT_REVISION_BUMP);
+    let bump = options.bump_revision.filter(|_| !founder.is_raise_due);
     founder
         .place(&options.data_dir, options.wal_dir.as_deref(), async |state: &Path| {
             // The hash takes about as long as the import.
             let (backend, Imported { revision, keys }) = thread::scope(|scope| {
                 let checking = scope.spawn(check_hash);
-                let created = import::create(state, &reader, options.bump_revision, &options.prefixes);
+                let created = import::create(state, &reader, bump, &options.prefixes);
                 checking.join().unwrap_or_else(|panic| panic::resume_unwind(panic)).and(created)
             })?;
             let (v2_store, v2_error) =

@@ -12,12 +12,12 @@ use std::fmt::Display;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use api::{ClusterId, MemberId};
 use backend::{Backend, DiskBackend};
 use raftlog::{Application, ApplicationError, Applied, Entry, Node};
-use state::{StateMachine, Unobserved};
+use state::{StateMachine, Unobserved, raise};
 
 use crate::error::{Error, Result};
 use crate::log_types::{log_position, state_entry};
@@ -124,6 +124,7 @@ impl StoppedMember {
             let cause = loss.map(|loss| format!(": {loss}")).unwrap_or_default();
             return Err(Error::DataDir(format!("{} contains no usable data{cause}", member.display())));
         };
+        state.raise_if_due().map_err(failed)?;
         let provenance = state.provenance(&copy);
         let (backend, reader) = (state.backend, state.machine.state().reader.clone());
         Ok(Some(Self {
@@ -188,6 +189,17 @@ impl CopiedState {
         let backend = Arc::new(DiskBackend::open(dir, backend::Options::default())?);
         let machine = open_for_replay(Arc::clone(&backend) as Arc<dyn Backend>, identity)?;
         Ok(Self { backend, machine })
+    }
+
+    /// Gives a restored state that has never served the revision that its cluster would begin with now.
+    fn raise_if_due(&mut self) -> Result<()> {
+        if self.machine.state().life.is_raise_due() {
+            let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+            let meta = self.machine.meta();
+            let entry = state::Entry::new(meta.term(), meta.index() + 1, raise::after_restore(now).entry());
+            self.machine.apply([entry], Duration::default, &Unobserved)?;
+        }
+        Ok(())
     }
 
     fn provenance(&self, dir: &DataDir) -> Provenance {

@@ -110,6 +110,8 @@ pub struct Config {
     pub discovery: Discovery,
     /// Whether to remove all other members from the cluster, whatever the membership was.
     pub force_new_cluster: bool,
+    /// The file that these settings were read from. A member that stops looks whether it still has `force-new-cluster`.
+    pub config_file: Option<PathBuf>,
     /// Whether a member without data founds the cluster, joins it or replaces its lost self, according to what the
     /// members in `initial_cluster` report.
     pub auto_join: bool,
@@ -291,6 +293,7 @@ impl Default for Config {
             initial_cluster_token: "etcd-cluster".to_owned(),
             discovery: Discovery::default(),
             force_new_cluster: false,
+            config_file: None,
             auto_join: false,
             observer: false,
             leader_priority: 0,

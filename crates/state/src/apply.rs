@@ -27,6 +27,7 @@ use crate::cause::Causes;
 use crate::prefix_quotas::set as set_prefix_quota;
 use crate::{
     Error, Event, Fatal, Observer, Output, Permit, Position, ReplicatedState, alarms, members, nested_txn,
+    raise,
 };
 
 /// What all requests of a batch share.
@@ -98,6 +99,7 @@ pub(crate) fn request(
         Command::MemberUpdate(request) => members::update(cx, txn, request),
         Command::MemberPromote(request) => members::promote(cx, txn, &request),
         Command::MembersKeep(request) => members::keep(cx, txn, request),
+        Command::RevisionRaise(request) => raise::apply(cx, txn, request)?,
         Command::DowngradeSet(request) => members::set_downgrade(cx, txn, request.target),
         Command::QuotaAlarm(request) => alarms::apply_quota(state, txn, &request),
         Command::PrefixQuotaSet(request) => {

@@ -229,6 +229,7 @@ commands! {
     cluster_version_set: internal::ClusterVersionSet = 20,
     members_found: internal::MembersFound = 21,
     members_keep: internal::MembersKeep = 26,
+    revision_raise: internal::RevisionRaise = 47,
     quota_alarm: internal::QuotaAlarm = 40,
     downgrade_set: internal::DowngradeSet = 41,
 }
@@ -300,6 +301,7 @@ mod tests {
             Command::member_update(&Default::default()) => MemberUpdate,
             Command::member_promote(&Default::default()) => MemberPromote,
             Command::members_keep(&Default::default()) => MembersKeep,
+            Command::revision_raise(&Default::default()) => RevisionRaise,
             Command::quota_alarm(&Default::default()) => QuotaAlarm,
             Command::downgrade_set(&Default::default()) => DowngradeSet,
             Command::prefix_quota_set(&Default::default()) => PrefixQuotaSet,

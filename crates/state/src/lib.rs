@@ -33,6 +33,7 @@
 //! | `command`, `entry`, `output`, `error` | the input and the results |
 //! | `alarms`, `members`, `life`, `users`, `prefix_quotas`, `history_limit`, `meta` | the tables |
 //! | `records`, `standby` | the change stream of another cluster, and the role of a cluster that follows it |
+//! | `raise` | the jump of the revision after a restore or a forced start |
 //! | `permit`, `quota` | checks that also run before a request is proposed |
 //! | `hashes` | rolling hashes, which members compare |
 
@@ -59,6 +60,7 @@ mod output;
 mod permit;
 pub mod prefix_quotas;
 mod quota;
+pub mod raise;
 mod range;
 pub mod records;
 mod replicated_state;
@@ -79,7 +81,7 @@ pub use history_limit::HistoryLimit;
 pub use life::Life;
 pub use machine::{Options, Outcome, StateMachine};
 pub use members::{MemberRole, Members};
-pub use meta::{AppliedMeta, FEATURES, HISTORY_QUOTAS, PREFIX_QUOTAS, STANDBY};
+pub use meta::{AppliedMeta, FEATURES, HISTORY_QUOTAS, PREFIX_QUOTAS, RAISE_DUE, STANDBY};
 pub use observer::{Event, Observer, Unobserved};
 pub use output::{ApplyResult, OpOutput, Output, OverQuota, Resource, TxnOutput};
 pub use permit::Permit;

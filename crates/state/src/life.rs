@@ -17,6 +17,7 @@
 //! Older versions neither store nor send the record. They are admitted by their ids alone.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use api::MemberId;
 use backend::{Backend, Table, WriteTx};
@@ -24,7 +25,7 @@ use bytes::Bytes;
 use parking_lot::RwLock;
 use prost::Message;
 
-use crate::{Fatal, Members};
+use crate::{Fatal, Members, RAISE_DUE};
 
 /// The key of the record. It is in `Table::Meta`, which no hash covers: a member lacks what was published while it
 /// ran an older version.
@@ -45,6 +46,14 @@ struct LifeRecord {
     forced_member: u64,
     #[prost(fixed64, tag = "4")]
     forced_mark: u64,
+    /// Whether the state is restored, and waits for its [raise](crate::raise).
+    #[prost(bool, tag = "5")]
+    is_raise_due: bool,
+    /// The revisions before and after the raise of the last forced start that had one.
+    #[prost(int64, tag = "6")]
+    forced_from: i64,
+    #[prost(int64, tag = "7")]
+    forced_to: i64,
 }
 
 /// The life to which this member belongs. Only the state machine writes the record.
@@ -92,9 +101,9 @@ impl Life {
 
     /// Begins a new life in a restored state whose rolling hash is `start`. `incarnation` is a random
     /// number other than 0.
-    pub fn begin(tx: &mut WriteTx, member: MemberId, incarnation: u64, start: u64) {
+    pub fn begin(tx: &mut WriteTx, member: MemberId, incarnation: u64, start: u64, is_raise_due: bool) {
         let incarnations = BTreeMap::from([(member.get(), incarnation)]);
-        let record = LifeRecord { start: Some(start), incarnations, ..LifeRecord::default() };
+        let record = LifeRecord { start: Some(start), incarnations, is_raise_due, ..LifeRecord::default() };
         tx.put(Table::Meta, KEY, &record.encode_to_vec());
     }
 
@@ -132,6 +141,35 @@ impl Life {
     /// Stores that a member has forced a new cluster.
     pub(crate) fn force(&self, tx: &mut WriteTx, member: u64, mark: u64) {
         self.change(tx, |record| (record.forced_member, record.forced_mark) = (member, mark));
+    }
+
+    /// Whether the state is restored, and must serve no client before its [raise](crate::raise).
+    pub fn is_raise_due(&self) -> bool {
+        self.known.read().record.is_raise_due
+    }
+
+    /// The [features](crate::FEATURES) of the record.
+    pub fn features(&self) -> u64 {
+        if self.is_raise_due() { RAISE_DUE } else { 0 }
+    }
+
+    /// Stores that the revision was raised. `forced` goes from the old revision to the new one, if a forced start did it.
+    pub(crate) fn raised(&self, tx: &mut WriteTx, forced: Option<Range<i64>>) {
+        self.change(tx, |record| {
+            record.is_raise_due = false;
+            if let Some(forced) = forced {
+                record.forced_from = forced.start;
+                record.forced_to = forced.end;
+            }
+        });
+    }
+
+    /// The revisions before and after the last raise of a forced start, in an encoded record. Whoever has a revision
+    /// between them has writes that the cluster has lost.
+    #[must_use]
+    pub fn forced_raise(record: &[u8]) -> Option<Range<i64>> {
+        let record = LifeRecord::decode(record).ok()?;
+        Some(record.forced_from..record.forced_to).filter(|raise| raise.start > 0 && !raise.is_empty())
     }
 
     /// Compares the incarnation in the log with that in a state at index `applied`. `stored` is `None` for

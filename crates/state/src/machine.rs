@@ -272,7 +272,8 @@ impl StateMachine {
             outcome.entries += 1;
             outcome.own_entries += usize::from(is_own);
         }
-        self.meta.features = self.state.prefix_quotas.features() | self.state.standby.features();
+        self.meta.features =
+            self.state.prefix_quotas.features() | self.state.standby.features() | self.state.life.features();
         self.meta.record(txn.tx());
         observer.notify(Event::CommitStarted);
         outcome.bulk_deleted = txn.bulk_deleted();

@@ -15,9 +15,11 @@ pub const PREFIX_QUOTAS: u64 = 1;
 pub const HISTORY_QUOTAS: u64 = 2;
 /// The feature of the state of a standby.
 pub const STANDBY: u64 = 4;
+/// The feature of a restored state whose revision is not [raised](crate::raise) yet.
+pub const RAISE_DUE: u64 = 64;
 /// All features that this version knows, as the bits of `MemberStatus.features`. No state has the bits 8, 16 and 32, but
 /// members of 0.1.6 require them of their peers. `docs/internals/formats.md` lists them.
-pub const FEATURES: u64 = PREFIX_QUOTAS | HISTORY_QUOTAS | STANDBY | 8 | 16 | 32;
+pub const FEATURES: u64 = PREFIX_QUOTAS | HISTORY_QUOTAS | STANDBY | 8 | 16 | 32 | RAISE_DUE;
 
 /// The position of the last applied entry, and a rolling hash.
 ///

@@ -55,6 +55,7 @@ pub(crate) fn op(command: &Command) -> Option<&'static str> {
         | Command::MemberUpdate(_)
         | Command::MemberPromote(_)
         | Command::MembersKeep(_)
+        | Command::RevisionRaise(_)
         | Command::PrefixQuotaSet(_)
         | Command::HistoryQuotaSet(_)
         | Command::Standby(_) => return None,

@@ -25,7 +25,7 @@ pub struct Request {
     pub term: u64,
     #[prost(
         oneof = "request::Command",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 40, 41, 42, 43, 44, 60, 45, 46"
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 40, 41, 42, 43, 44, 60, 45, 46, 47"
     )]
     pub command: ::core::option::Option<request::Command>,
 }
@@ -89,6 +89,8 @@ pub mod request {
         ExemptPut(::prost::bytes::Bytes),
         #[prost(bytes, tag = "46")]
         ExemptTxn(::prost::bytes::Bytes),
+        #[prost(message, tag = "47")]
+        RevisionRaise(super::RevisionRaise),
     }
 }
 /// Where and when a member received a request. The bytes are text.
@@ -227,6 +229,16 @@ pub struct MembersKeep {
     /// A random number that tells the members of the new cluster from those of the old one.
     #[prost(fixed64, tag = "2")]
     pub mark: u64,
+}
+/// Raises the revision and compacts there, after a restore or a forced start.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RevisionRaise {
+    /// The new revision. A store that has reached it gains a billion instead.
+    #[prost(int64, tag = "1")]
+    pub clock_revision: i64,
+    /// Whether the command also applies to a state that no restore has marked.
+    #[prost(bool, tag = "2")]
+    pub is_forced: bool,
 }
 /// Raises or disarms the NOSPACE alarm of a member's quota. Alarms raised by users are not affected.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

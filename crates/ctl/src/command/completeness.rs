@@ -41,8 +41,7 @@ fn complaint(program: Program, [name, flag, default, kind_name]: [&str; 4]) -> O
         None => flags.iter().find(|found| found.short.is_some_and(|short| flag == format!("-{short}"))),
     };
     let Some(found) = found else { return Some("there is no such flag".into()) };
-    // etcdutl's default leaves clients with writes that the restore has taken back.
-    if found.default != default && flag != "--bump-revision" {
+    if found.default != default {
         return Some(format!("the default is {:?}", found.default));
     }
     if Some(found.kind) != kind(kind_name) {

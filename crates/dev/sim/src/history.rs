@@ -28,6 +28,8 @@ pub(crate) const GIVEN_UP: &str = "given up";
 pub(crate) struct History {
     /// The changes of each revision. A deletion has the version 0.
     revisions: BTreeMap<i64, Vec<KeyValue>>,
+    /// The revision before each raise of a forced start, by the raised revision.
+    raises: BTreeMap<i64, i64>,
     /// The changes of each key, oldest first.
     keys: BTreeMap<Bytes, Vec<KeyValue>>,
     /// The values that clients have sent and no member has applied. Each is unique.
@@ -64,6 +66,7 @@ impl History {
         Self {
             // An empty keyspace has the revision 1.
             revisions: BTreeMap::from([(1, Vec::new())]),
+            raises: BTreeMap::new(),
             keys: BTreeMap::new(),
             unapplied: BTreeSet::new(),
             values: 0,
@@ -156,6 +159,13 @@ impl History {
                         self.compacted = raised;
                     }
                 }
+                Operation::Put { table: Table::Meta, key: b"life", value } => {
+                    if let Some(raise) = state::Life::forced_raise(value.as_slice()) {
+                        revisions.entry(raise.end).or_default();
+                        self.raises.insert(raise.end, raise.start);
+                        self.compacted = self.compacted.max(raise.end);
+                    }
+                }
                 _ => {}
             }
         }
@@ -199,7 +209,8 @@ impl History {
             );
             return;
         }
-        check!(revision == self.last() + 1, "revision {revision} follows {}", self.last());
+        let previous = self.raises.get(&revision).copied().unwrap_or(revision - 1);
+        check!(previous == self.last(), "revision {revision} follows {}", self.last());
         for change in &changes {
             check!(change.key != GIVEN_UP, "a write was proposed after its client had given up");
             let before = self.get(&change.key, revision - 1);

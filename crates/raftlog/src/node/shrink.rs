@@ -21,6 +21,17 @@ impl Node {
         self.shrink_log_to(0).await
     }
 
+    /// Flushes the application and purges all applied entries, so that members that join later get a snapshot.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the node has stopped or the disk fails.
+    #[doc(hidden)]
+    pub async fn purge_applied(&self) -> Result<()> {
+        let applied = self.inner.applied.borrow().map(|last| last.index);
+        disk_space::purge(&self.inner.raft, &self.inner.log, applied).await
+    }
+
     /// Like [`shrink_log`](Self::shrink_log), but keeps up to `bytes_max` of the newest entries.
     ///
     /// # Errors

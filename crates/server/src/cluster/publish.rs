@@ -9,7 +9,7 @@ use api::etcdserverpb::Member;
 use api::internal::{MemberPublish, MembersFound};
 use api::status;
 use raftlog::Node;
-use state::{Command, MemberRole};
+use state::{Command, MemberRole, raise};
 
 use crate::cluster::versions;
 use crate::config::Config;
@@ -21,8 +21,8 @@ use crate::propose::read;
 const RETRY: Duration = Duration::from_millis(100);
 
 /// Waits for a leader, proposes the initial members if this member bootstraps the cluster with `founders`,
-/// and then proposes its own name and client URLs. Returns when the member has caught up and, unless it is a learner,
-/// has its vote.
+/// and then proposes its own name and client URLs. A restored cluster also raises its revision here. Returns when the
+/// member has caught up and, unless it is a learner, has its vote.
 ///
 /// # Errors
 /// Fails if the log fails, the member stops, or it was removed.
@@ -64,6 +64,9 @@ async fn register_member(
         propose_with_retry(member, &Command::member_publish(&publish)).await?;
     }
     catch_up(node, config.request_timeout()).await?;
+    if member.life.is_raise_due() {
+        propose_with_retry(member, &raise::after_restore(member.host.unix_time())).await?;
+    }
     tracing::info!("published local member to cluster through raft");
     if member.members.version().is_none() {
         versions::agree(member, &[Some(versions::own())]).await;

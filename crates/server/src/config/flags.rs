@@ -48,6 +48,7 @@ use crate::config::Config;
 use crate::config::url::Url;
 pub(crate) use features::{Feature, features};
 #[doc(hidden)]
+pub(crate) use file::is_unforced_in;
 pub use file::values as file_values;
 pub use notices::StartupNotices;
 use notices::{REQUEST_BYTES_RECOMMENDED, StartupNotice};
@@ -353,6 +354,7 @@ fn configure(
     if let Some(path) = from_file {
         let contents = file::read(path).map_err(Refusal::startup)?;
         (config, given, lines) = (contents.config, contents.given, contents.lines);
+        config.config_file = Some(path.into());
         notices.push(StartupNotice::FromFile(path.into()));
         for (key, line) in contents.unknown {
             notices.push(StartupNotice::UnknownKey { key, line });

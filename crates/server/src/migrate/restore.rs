@@ -34,13 +34,14 @@ pub struct Restore {
     pub initial_advertise_peer_urls: Vec<String>,
     /// Whether to skip the hash check. A database file has no hash.
     pub skip_hash_check: bool,
-    /// The number by which the revision is increased. All earlier revisions are then compacted. With `None`, a client that
-    /// has seen a later revision than the snapshot's misses changes in its watches.
+    /// The number by which the revision is increased, or [`DEFAULT_REVISION_BUMP`](Self::DEFAULT_REVISION_BUMP). All earlier
+    /// revisions are then compacted. With `None`, a client that has seen a later revision than the snapshot's misses changes in its watches.
     pub bump_revision: Option<i64>,
 }
 
 impl Restore {
-    /// The `bump_revision` of `snapshot restore` without flags.
+    /// The `bump_revision` of `snapshot restore` without flags. It is no number of revisions: the restored cluster raises
+    /// its revision to the milliseconds since 2026, or by a billion if it is past that.
     pub const DEFAULT_REVISION_BUMP: i64 = datadir::DEFAULT_REVISION_BUMP;
 
     /// Returns the ID and the members of the new cluster.

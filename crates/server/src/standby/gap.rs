@@ -50,18 +50,22 @@ impl Standby {
         Ok((life, is_same))
     }
 
-    /// Stops the standby, and fails, if the source has another life.
+    /// Stops the standby, and fails, if the source has another life, or has lost revisions by a forced start.
     async fn check_life(&self, member: &SourceMember) -> Result<(), Failure> {
-        let (_, is_same) = self.life_of(&member.source, member.generation).await?;
-        if is_same == Some(false) {
-            let reason = format!(
-                "the source was restored, and has compacted revision {}",
-                self.member.reader.revision()
-            );
-            self.propose(member.generation, Step::Stop(reason.clone())).await?;
-            return Err(Failure::precondition(reason));
-        }
-        Ok(())
+        let (life, is_same) = self.life_of(&member.source, member.generation).await?;
+        let revision = self.member.reader.revision();
+        let reason = match Life::forced_raise(&life) {
+            _ if is_same == Some(false) => {
+                format!("the source was restored, and has compacted revision {revision}")
+            }
+            Some(raise) if raise.start < revision && revision < raise.end => format!(
+                "the source was rebuilt with --force-new-cluster, and has lost the revisions {} to {revision}",
+                raise.start + 1
+            ),
+            _ => return Ok(()),
+        };
+        self.propose(member.generation, Step::Stop(reason.clone())).await?;
+        Err(Failure::precondition(reason))
     }
 
     /// Saves the outdated keys of the state, which must have this revision, and tells the operator.

@@ -18,6 +18,7 @@ use api::etcdserverpb::AlarmType;
 use api::internal::StandbyRecord;
 use api::{LeaseId, MemberId, status};
 use changes::Source;
+use state::Life;
 use state::standby::{Fence, Phase, SourceNotes};
 use tokio::time::Instant;
 
@@ -147,7 +148,8 @@ impl Standby {
         record: &StandbyRecord,
         is_known: &mut bool,
     ) -> Result<bool, Failure> {
-        let (revision, last) = (source.revision().await?, record.final_revision);
+        let last = record.final_revision;
+        let revision = self.revision_without_raise(source, record).await?;
         let (fences, foreign): (Vec<_>, Vec<_>) =
             self.fences_of(source).await?.into_iter().partition(|fence| fence.tag == record.tag);
         let rivals: Vec<_> = foreign.iter().filter(|fence| **fence == Fence::seal(fence.tag)).collect();
@@ -216,6 +218,18 @@ impl Standby {
             self.seal(source).await?;
         }
         Ok(true)
+    }
+
+    /// The revision of a cluster, less what a forced start has added since the promotion. A rebuilt source is still the source.
+    async fn revision_without_raise(&self, source: &Source, record: &StandbyRecord) -> Result<i64, Failure> {
+        let revision = source.revision().await?;
+        if revision <= record.final_revision {
+            return Ok(revision);
+        }
+        let (life, _) = self.life_of(source, record.generation - 1).await?;
+        let raise = Life::forced_raise(&life)
+            .filter(|raise| (record.final_revision + 1..=revision).contains(&raise.end));
+        Ok(raise.map_or(revision, |raise| raise.start + (revision - raise.end)))
     }
 
     /// Whether a cluster without a fence is the old source; `None` if nothing tells.

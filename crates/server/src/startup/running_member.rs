@@ -1,6 +1,7 @@
 //! The parts of a member, and the task that stops them: on request, after a failure, or if their owner is gone.
 
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,9 +12,9 @@ use raftlog::{Io, Node};
 use state::MemberRole;
 use tokio::sync::{mpsc, oneshot, watch};
 
-use super::Server;
 use super::starting::Starting;
 use super::tasks::Tasks;
+use super::{Server, forced_start};
 use crate::audit::AuditLog;
 use crate::cluster::membership::Membership;
 use crate::cluster::peer::PeerPort;
@@ -64,8 +65,9 @@ pub(super) struct RunningMember {
     /// Sends the spans of calls, if tracing is enabled.
     pub(super) tracer: Option<Tracer>,
     pub(super) audit: Option<Arc<AuditLog>>,
-    #[expect(dead_code, reason = "it holds the lock on the directory")]
+    /// Holds the lock on the directory.
     pub(super) data_dir: DataDir,
+    pub(super) config_file: Option<PathBuf>,
 }
 
 /// The member's dedicated threads.
@@ -152,6 +154,10 @@ impl RunningMember {
     /// # Errors
     /// Returns the error of a failed flush, or the one that had stopped the member before.
     async fn shutdown(mut self) -> Result<()> {
+        // First, because a supervisor may kill a member that stops slowly.
+        if let Some(config_file) = &self.config_file {
+            forced_start::end_if_unset(&self.data_dir, config_file);
+        }
         self.membership.hand_over().await;
         self.stopping.send_replace(true);
         self.watches.stop();

@@ -6,23 +6,23 @@
 use std::sync::Arc;
 
 use api::etcdserverpb::Member;
-use api::internal::MembersKeep;
 use backend::{Backend, DiskBackend, Size};
 use datadir::data_dir::private_dir;
 use datadir::takeover::Layout;
 use datadir::{DataDir, Origin};
 use raftlog::{Dial, MemoryLog, Node};
 use resources::MemoryLimits;
-use state::{Command, MemberRole};
+use state::MemberRole;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::check_files::CheckedFiles;
+use super::forced_start::ForcedStart;
 use super::ports::Ports;
 use super::root_password::RootPassword;
 use super::running_member::{GONE, RunningMember, Threads};
 use super::starting::{Joined, Serving, Starting, limits};
 use super::tasks::Tasks;
-use super::{Environment, Server, check_files, forced_start, sole_member};
+use super::{Environment, Server, check_files, sole_member};
 use crate::apply::Applier;
 use crate::audit::{AuditFile, AuditLog};
 use crate::cluster::bootstrap;
@@ -37,7 +37,6 @@ use crate::config::memory_budget::MemoryBudget;
 use crate::error::{Error, Result};
 use crate::member::MemberState;
 use crate::member::disk::Disk;
-use crate::member::life;
 use crate::member::parts::Parts;
 use crate::services::CertificateLogin;
 use crate::services::peer_handler::PeerHandler;
@@ -106,7 +105,13 @@ async fn open(
         });
         (data_dir, files) = checked.await.map_err(|_| Error::Task { name: "start", how: "panicked" })??;
     }
-    if config.force_new_cluster && forced_start::is_forgotten(&data_dir, &files).await? {
+    let forced = match &given_log {
+        _ if !config.force_new_cluster => None,
+        // The memberships of a log in memory are unknown until it is open.
+        Some(log) => Some(ForcedStart { may_lack_writes: log.last().is_some() }),
+        None => ForcedStart::of(&data_dir, &files).await?,
+    };
+    if config.force_new_cluster && forced.is_none() {
         data_dir.check_not_diverged()?;
         Arc::make_mut(&mut config).force_new_cluster = false;
     }
@@ -152,8 +157,8 @@ async fn open(
         let audit = AuditLog::start(host, id, revision, file, &config.audit_reads, budget.audit)?;
         member.audit.get_or_init(|| Arc::new(audit));
     }
-    let (mut server, starting) =
-        open_log(config, given_log, Arc::clone(&dial), ports, data_dir, origin, parts).await?;
+    let source = LogSource { given: given_log, origin, forced };
+    let (mut server, starting) = open_log(config, source, Arc::clone(&dial), ports, data_dir, parts).await?;
     server.tasks.spawn("clock drift", clock_drift::watch(member, dial));
     Ok((server, starting))
 }
@@ -187,24 +192,32 @@ fn announce(config: &Config, data_dir: &DataDir, member: &MemberState) {
     }
 }
 
+/// What a log begins with.
+struct LogSource {
+    /// A simulated log.
+    given: Option<MemoryLog>,
+    origin: Origin,
+    forced: Option<ForcedStart>,
+}
+
 /// Opens the log and connects the components that use it. After `Node::open`, any error must shut the node
 /// down.
 async fn open_log(
     config: Arc<Config>,
-    given_log: Option<MemoryLog>,
+    source: LogSource,
     dial: Arc<dyn Dial>,
     ports: Ports,
     data_dir: DataDir,
-    origin: Origin,
     parts: Parts,
 ) -> Result<(RunningMember, Starting)> {
+    let LogSource { given: given_log, origin, forced } = source;
     let Parts { machine, member, compactor } = parts;
     let Ports { mut peers, clients, connections_max, memory, security, .. } = ports;
     // The hub starts at the store's current revision; entries replayed from the log are published to it.
     let hub = hub(&config, &member);
     let applier = Applier::new(machine, Arc::clone(&member)).warn_above(config.warning_apply_duration);
     let peer_handler = PeerHandler::new(Arc::clone(&member));
-    let mut log = log_config(&config, &data_dir, &member);
+    let mut log = log_config(&config, &data_dir, &member, forced);
     log.bootstrap = origin.founders();
     let is_founding = log.bootstrap.len() == 1 && !data_dir.has_had_log();
     let root_password = config.auth_root_password_file.clone().map(|file| RootPassword { file, is_founding });
@@ -235,12 +248,8 @@ async fn open_log(
         drop(node.shutdown().await);
         return Err(error.into());
     }
-    if config.force_new_cluster
-        && let Some(forced) = node.status().committed
-    {
-        // The removal of this member may be one of the last entries of the old log. Wait until the forced
-        // configuration is applied, which reverts it. A failure of the log is reported later.
-        drop(node.wait_applied(forced.index).await);
+    if let Some(forced) = forced {
+        forced.complete(&node).await;
     }
     // As in etcd, tokens become invalid when the member restarts. So tokens assigned by entries that are
     // already in the log are rejected, whether these are committed or not.
@@ -287,6 +296,7 @@ async fn open_log(
         tracer: None,
         audit: member.audit.get().cloned(),
         data_dir,
+        config_file: config.config_file.clone(),
     };
     let peer_client = PeerClient::new(node.clone(), config.request_timeout());
     let certificate_login = CertificateLogin::new(&config);
@@ -305,7 +315,12 @@ async fn open_log(
     Ok((server, Starting { joined, founders, initialized, root_password, hub, compactor, serving }))
 }
 
-fn log_config(config: &Config, data_dir: &DataDir, member: &MemberState) -> raftlog::Config {
+fn log_config(
+    config: &Config,
+    data_dir: &DataDir,
+    member: &MemberState,
+    forced: Option<ForcedStart>,
+) -> raftlog::Config {
     let mut log = raftlog::Config::new(member.member_id.get(), member.cluster_id.get(), &data_dir.member);
     log.log_dir.clone_from(&config.wal_dir);
     log.advertised_urls.clone_from(&config.initial_advertise_peer_urls);
@@ -317,10 +332,9 @@ fn log_config(config: &Config, data_dir: &DataDir, member: &MemberState) -> raft
     log.immediate_failover = config.immediate_failover;
     log.keep_entries = config.snapshot_catchup_entries;
     log.cache_bytes = LOG_CACHE_BYTES;
-    if config.force_new_cluster {
+    if let Some(forced) = forced {
         let own = member.members.get(member.member_id.get()).unwrap_or_else(|| own_record(config, member));
-        let keep = MembersKeep { member: Some(own), mark: life::random(member.host) };
-        log.force_new_cluster = Some(Command::members_keep(&keep).entry());
+        log.force_new_cluster = Some(forced.entry(member, own));
     }
     log
 }

@@ -2,9 +2,14 @@
 
 use std::process::Command;
 
+use api::{etcdserverpb as pb, status};
 use etcd_rs_server::{ClusterState, Config};
 
-use crate::cluster::{Cluster, eventually, refusal};
+use crate::cluster::{Answer, Cluster, eventually, refusal};
+
+async fn revision(cluster: &Cluster, name: &str) -> i64 {
+    cluster.status(name).await.header.unwrap().revision
+}
 
 async fn force(cluster: &mut Cluster, name: &str) {
     let config = Config {
@@ -48,6 +53,62 @@ async fn a_forgotten_flag_is_ignored_until_a_start_without_it() {
     cluster.end().await;
 }
 
+/// Regression: a survivor that lagged used revisions again, so watches that resumed skipped new writes.
+#[tokio::test(flavor = "multi_thread")]
+async fn one_of_three_voters_compacts_the_revisions_that_it_may_lack() {
+    let mut cluster = Cluster::start(&["a", "b", "c"]).await;
+    cluster.put("a", "kept").await.unwrap();
+    cluster.stop("a").await;
+    eventually(async || cluster.put("b", "lost").await.is_ok()).await;
+    let seen = revision(&cluster, "b").await;
+    for name in ["b", "c"] {
+        cluster.stop(name).await;
+        cluster.urls.remove(name);
+    }
+    force(&mut cluster, "a").await;
+    let raised = revision(&cluster, "a").await;
+    let old = pb::RangeRequest { key: "kept".into(), revision: seen + 1, ..Default::default() };
+    let refused: Answer<pb::RangeResponse> = cluster.client("a").call("/etcdserverpb.KV/Range", &old).await;
+    assert!(refused.unwrap_err().is(status::COMPACTED));
+    assert_eq!(cluster.count("a", "kept", false).await, Ok(1));
+
+    // A retry with the flag finds a sole voter, and a new member gets the same revision.
+    cluster.stop("a").await;
+    force(&mut cluster, "a").await;
+    cluster.grow("a", &["d"]).await;
+    assert_eq!([revision(&cluster, "a").await, revision(&cluster, "d").await], [raised; 2]);
+    cluster.end().await;
+}
+
+/// Regression: a tool had removed the setting from the file without a restart, and its next recovery was ignored.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stop_ends_the_record_only_if_the_file_has_lost_the_setting() {
+    let mut cluster = Cluster::start(&["a"]).await;
+    cluster.stop("a").await;
+    let file = cluster.dir.path().join("etcd.yml");
+    let record = cluster.dir.path().join("a/member/FORCED");
+    let forced = Config {
+        force_new_cluster: true,
+        config_file: Some(file.clone()),
+        ..cluster.config("a", ClusterState::New)
+    };
+    for (text, is_kept) in [
+        (None, true),
+        (Some(""), true),
+        (Some("name: [a"), true),
+        (Some("name: a\nforce-new-cluster: true\n"), true),
+        (Some("name: a\nforce-new-cluster: false\n"), false),
+        (Some("name: a\n"), false),
+    ] {
+        cluster.start_all(vec![forced.clone()]).await;
+        if let Some(text) = text {
+            std::fs::write(&file, text).unwrap();
+        }
+        cluster.stop("a").await;
+        assert_eq!(record.exists(), is_kept, "{text:?}");
+    }
+}
+
 /// A cluster manager for two hosts forces the survivor after each failure, with no plain start in between.
 #[tokio::test(flavor = "multi_thread")]
 async fn one_of_two_voters_forces_a_cluster_each_time() {
@@ -60,5 +121,6 @@ async fn one_of_two_voters_forces_a_cluster_each_time() {
     }
     force(&mut cluster, "a").await;
     assert_eq!(cluster.members("a").await.len(), 1);
+    assert_eq!(revision(&cluster, "a").await, 1, "the member has every write");
     cluster.end().await;
 }

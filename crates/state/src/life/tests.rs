@@ -122,7 +122,7 @@ fn a_forced_member_refuses_a_member_that_joined_the_old_cluster_after_its_data_e
 fn a_log_is_refused_with_the_state_of_another_life() {
     let backend = MemBackend::new();
     let mut tx = backend.begin();
-    Life::begin(&mut tx, MemberId::new(1), 21, 7);
+    Life::begin(&mut tx, MemberId::new(1), 21, 7, false);
     backend.commit(tx).unwrap();
     let life = Life::open(&backend, MemberId::new(1)).unwrap();
     let own = life.match_log(None, 5, 0).unwrap();

@@ -25,15 +25,15 @@ pub(crate) static COMMAND: Command = Command {
     long: "The snapshot is of etcd-rs or etcd 3. With --skip-hash-check it can also be member/snap/db of a stopped etcd.\n\
            The keys of the v2 API are then restored from the other files of that data directory.\n\
            The data directory of a stopped etcd-rs is also accepted, as is its member/snap/db. It is not changed.\n\
-           The revision is raised and the history is compacted, so that clients that have seen later writes list again.\n\
-           If you restore the same file again after clients have used the result, pass a larger --bump-revision.\n\
+           Before the cluster serves, it raises the revision to the milliseconds since 2026, or by a billion if it is past\n\
+           that, and compacts the history. So clients that have seen later writes list again.\n\
            With --prefix, the keys keep their revisions and leases, and the store keeps its users and roles.\n\
            Run by root, the command gives the new files to the owner of the new directory, or of its parent.",
     flags: &[
         Flag::uint(
             "bump-revision",
-            "1000000000",
-            "raise the latest revision by this number; 0 keeps it, and the history",
+            "0",
+            "raise the revision by this number, instead of by the clock; if set to 0, keep the revision and the history",
         ),
         Flag::string("data-dir", "", "data directory to create (default \"<name>.etcd\")"),
         Flag::string(
@@ -209,10 +209,10 @@ mod tests {
     #[test]
     fn the_revision_is_raised_unless_a_flag_says_otherwise() {
         let flags = Vec::from_iter(COMMAND.flags);
-        let shown = flags.iter().find(|flag| flag.name == "bump-revision").unwrap().default.parse().ok();
+        let by_clock = Some(Restore::DEFAULT_REVISION_BUMP);
         for (line, expected) in [
-            ("", shown),
-            ("--mark-compacted", shown),
+            ("", by_clock),
+            ("--mark-compacted", by_clock),
             ("--bump-revision=5", Some(5)),
             ("--bump-revision=5 --mark-compacted", Some(5)),
             ("--bump-revision=0", None),

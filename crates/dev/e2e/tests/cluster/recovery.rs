@@ -135,6 +135,7 @@ faults! {
         let mut refusals = 0;
         for _ in 0..2 {
             write(&cluster[2], "after the backup").await;
+            let seen = cluster[2].revision().await;
             restore(cluster, 0, &backup);
             cluster.begin(0).await;
             logs(&cluster[0], "different lives of the cluster", refusals).await;
@@ -145,6 +146,12 @@ faults! {
             restore(cluster, 2, &backup);
             cluster.launch(2).await;
             assert_eq!(read(&cluster[2]).await, "in the backup");
+            // Regression: the second restore took the revision back, so caches kept the values of the first.
+            for number in cluster.numbers() {
+                let next = pb::RangeRequest { revision: seen + 1, ..get("k") };
+                let refused = cluster[number].kv().range(next).await.unwrap_err();
+                assert!(refused.message().ends_with("has been compacted"), "{refused}");
+            }
             refusals = logs(&cluster[0], "different lives of the cluster", refusals).await;
         }
     }

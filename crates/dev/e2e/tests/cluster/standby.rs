@@ -50,6 +50,15 @@ async fn standby_of(source: &Member, flags: &[&str]) -> Member {
     standby
 }
 
+/// Makes the first member a cluster of its own.
+async fn force(cluster: &mut e2e::Cluster) {
+    for number in cluster.numbers() {
+        cluster[number].kill();
+    }
+    cluster[0].set_flags(&["--force-new-cluster"]);
+    cluster.launch(0).await;
+}
+
 /// Repeats a command while its output has a problem that a busy machine causes.
 async fn patiently(ctl: &Shell, line: &str) -> Said {
     let slow = ["behind the source", "does not respond", "request timed out"];

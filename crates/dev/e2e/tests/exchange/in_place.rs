@@ -64,8 +64,9 @@ fn a_restored_directory_is_converted_once_and_the_original_is_kept() {
         // Regression: the revision stayed, so a client that had seen later writes kept them.
         let lost = api::etcdserverpb::RangeRequest { revision: etcd.revision().await + 1, ..all };
         assert!(member.kv().range(lost).await.unwrap_err().message().ends_with("has been compacted"));
+        let skipped = member.revision().await - etcd.revision().await;
         let mut ours = member.put("kept", "changed").await.header.unwrap();
-        ours.revision -= 1_000_000_000;
+        ours.revision -= skipped;
         member.kill();
         member.launch().await;
         assert_eq!(member.get("kept").await.unwrap().value, "changed");
@@ -100,7 +101,7 @@ fn a_bumped_revision_is_kept() {
         eventually("the compaction", async || is_compacted().then_some(())).await;
         let mut again = restored(&save(Target::Real, &bumped, "snapshot"), &[]);
         again.launch().await;
-        assert_eq!(next(&again).await, next(&bumped).await + 1_000_000_000);
+        assert!(next(&again).await > next(&bumped).await + 1_000_000_000);
         assert_eq!(next(&member).await, next(&etcd).await + 1000);
         assert_eq!(member.get("kept").await.unwrap().value, "yes");
     });

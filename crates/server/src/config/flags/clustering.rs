@@ -39,6 +39,7 @@ pub(super) const FLAGS: &[Flag] = flags! {
     "feature-gates", Kind::Pairs("NAME=true|false,..."), "", [gates],
         "Features to enable or disable: InitialCorruptCheck, CompactHashCheck, StopGRPCServiceOnDefrag.";
     "force-new-cluster", Kind::Switch, "false", [force_new_cluster: boolean],
-        "UNSAFE. Remove all other members from the cluster, after a permanent loss of the quorum. Once the \
-         cluster has three voters again, the flag is ignored until the member has started without it.";
+        "UNSAFE. Remove all other members from the cluster, after a permanent loss of the quorum. If this member may lack \
+         writes, the revision is raised and the history is compacted. Once the cluster has three voters again, the flag is \
+         ignored until the member has started without it.";
 };

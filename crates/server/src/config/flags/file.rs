@@ -142,6 +142,13 @@ pub(super) fn read(path: &str) -> Result<Contents, String> {
     contents(&text).map_err(|why| format!("{path}: {why}"))
 }
 
+/// Whether a configuration file is valid now, and does not force a new cluster. An empty file may be half written, and a pipe
+/// may never end.
+pub(crate) fn is_unforced_in(path: &std::path::Path) -> bool {
+    let contents = path.to_str().filter(|_| path.is_file()).and_then(|path| read(path).ok());
+    contents.is_some_and(|contents| !contents.lines.is_empty() && !contents.config.force_new_cluster)
+}
+
 /// The plain values at the top of a configuration file, by their keys in lower case. It checks no value. `None` if the text
 /// is not valid YAML.
 #[must_use]

@@ -4,7 +4,7 @@ use api::etcdserverpb as pb;
 use e2e::{Member, Shell, Target, eventually};
 use etcd_rs_e2e as e2e;
 
-use super::{each_source, fails, logs, metric, raise_no_space, reaches, standby_of, succeeds};
+use super::{each_source, fails, force, logs, metric, raise_no_space, reaches, standby_of, succeeds};
 
 each_source!(
     a_forced_promotion_fences_a_source_that_responds,
@@ -73,6 +73,23 @@ async fn a_source_that_has_gone_on_is_fenced_until_it_is_forgotten(target: Targe
     standby.launch().await;
     assert_eq!(succeeds(&ctl, "standby forget").await, "No old source is watched\n");
     source.put("k", "2").await;
+}
+
+/// The forced start raises the revision as a restore does, but the cluster is still the old source.
+#[test]
+fn a_source_that_is_rebuilt_from_its_survivor_is_fenced() {
+    e2e::run_alone(async {
+        let mut source = e2e::Cluster::start(Target::Binary).await;
+        let standby = standby_of(&source[0], &[]).await;
+        standby.put("k", "1").await;
+        source[0].get("k").await;
+        for number in source.numbers() {
+            source[number].kill();
+        }
+        assert_eq!(Shell::ours(&standby).run(&["standby", "promote", "--force"]).code, Some(0));
+        force(&mut source).await;
+        becomes_fenced(&source[0]).await;
+    });
 }
 
 /// Regression: the guard fenced each cluster that had the id and at least the revision of the old source.

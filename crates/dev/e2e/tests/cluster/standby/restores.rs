@@ -6,10 +6,10 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use api::etcdserverpb as pb;
-use e2e::{Member, Shell, Target, get};
+use e2e::{Cluster, Member, Shell, Target, get};
 use etcd_rs_e2e as e2e;
 
-use super::{each_source, health_says, standby_of, status_says};
+use super::{each_source, force, health_says, standby_of, status_says};
 
 each_source!(
     keys_that_a_restored_source_lacks_survive,
@@ -109,6 +109,41 @@ fn keys_that_a_rolled_back_source_lacks_survive() {
             assert_eq!(restored.get(key).await.unwrap().value, "only");
         }
         assert_eq!(restored.get("untouched").await, None);
+    });
+}
+
+/// A forced start compacts the history of the source, which looks like any other gap.
+#[test]
+fn a_forced_source_stops_only_a_standby_whose_writes_it_has_lost() {
+    e2e::run_alone(async {
+        let mut source = Cluster::start(Target::Binary).await;
+        let mut behind = standby_of(&source[0], &[]).await;
+        let ahead = standby_of(&source[0], &[]).await;
+        behind.put("early", "1").await;
+        behind.stop("TERM").await;
+        source[0].get("early").await;
+        source[0].stop("TERM").await;
+        let data = source[0].data_dir();
+        let lagging = source[0].scratch().join("lagging");
+        assert!(Command::new("cp").arg("-a").args([&data, &lagging]).status().unwrap().success());
+        source.launch(0).await;
+        e2e::eventually("a put", async || source[0].kv().put(e2e::put("lost", "1")).await.ok()).await;
+        e2e::eventually("the copy", async || {
+            ahead.kv().range(get("lost")).await.ok()?.into_inner().kvs.pop()
+        })
+        .await;
+        source[0].kill();
+        fs::remove_dir_all(&data).unwrap();
+        fs::rename(&lagging, &data).unwrap();
+        force(&mut source).await;
+
+        let status = status_says(&Shell::ours(&ahead), "role: stopped").await;
+        assert!(status.contains("--force-new-cluster, and has lost the revisions 3 to"), "{status}");
+        let found = ahead.kv().range(pb::RangeRequest { serializable: true, ..get("lost") }).await;
+        assert_eq!(found.unwrap().into_inner().count, 1);
+        source[0].put("late", "1").await;
+        behind.launch().await;
+        assert_eq!(behind.get("late").await.unwrap().value, "1");
     });
 }
 

@@ -207,6 +207,9 @@ impl Hub {
         let Some((id, source)) = id.and_then(|id| Some((id, state.sources.get_mut(&id)?))) else { return };
         let (mut is_at_head, limit) = (false, self.upstream.recv_bytes_max);
         if response.canceled {
+            if response.created && source.is_confirmed() {
+                state.tell_positions(id, header);
+            }
             // A client that cancels one of these watches waits for the lock, and then finds it.
             for (client, resume) in state.remove(id).map_or_else(Vec::new, |source| source.canceled(last)) {
                 self.place(state, Source::new(resume, &client, None), false);

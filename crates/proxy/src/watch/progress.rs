@@ -16,6 +16,7 @@ use api::etcdserverpb::{ResponseHeader, WatchProgressRequest, WatchResponse};
 
 use super::hub::State;
 use super::link::Link;
+use super::source::Subscription;
 use super::subscriber::Subscriber;
 use super::{NO_WATCH, encode};
 
@@ -155,6 +156,25 @@ impl State {
             .iter()
             .filter_map(|(watch_id, topic)| self.source_id(topic.as_ref()?, (client.id, *watch_id)))
             .collect()
+    }
+
+    /// Tells each watch of the clients of a source how far it has got, because their streams are about to end. A client would
+    /// otherwise resume a quiet watch at its last event, which may be compacted.
+    pub(super) fn tell_positions(&self, id: i64, header: ResponseHeader) {
+        let subscriptions = self.sources.get(&id).into_iter().flat_map(|source| source.clients.values());
+        let clients =
+            BTreeMap::from_iter(subscriptions.map(|Subscription { client, .. }| (client.id, client)));
+        for client in clients.into_values().filter(|client| !client.is_ending()) {
+            for (watch_id, topic) in &*client.watches() {
+                let found = topic.as_ref().and_then(|topic| self.subscription(topic, (client.id, *watch_id)));
+                let Some((source, subscription)) = found else { continue };
+                let revision = source.position - 1;
+                if revision > source.passed(subscription) {
+                    let header = Some(ResponseHeader { revision, ..header });
+                    client.push(encode(&WatchResponse { header, ..WatchResponse::default() }), *watch_id);
+                }
+            }
+        }
     }
 
     /// Tells a client the revision that all its watches have reached. Returns `false` to ask again.

@@ -140,6 +140,11 @@ impl Source {
         self.is_caught_up || !self.attempt.is_probe
     }
 
+    /// Whether its clients have been told that their watches exist.
+    pub(super) const fn is_confirmed(&self) -> bool {
+        self.created.is_none()
+    }
+
     /// All events up to this revision have been received.
     pub(super) fn reached(&mut self, revision: i64) {
         self.position = self.position.max(revision + 1);

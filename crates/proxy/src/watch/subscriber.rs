@@ -148,6 +148,10 @@ impl Subscriber {
         wake(queue);
     }
 
+    pub(super) fn is_ending(&self) -> bool {
+        self.queue.lock().end.is_some()
+    }
+
     pub(super) fn has_room(&self) -> bool {
         self.queue.lock().has_room()
     }

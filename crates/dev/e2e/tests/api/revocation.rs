@@ -167,6 +167,23 @@ each_target! {
         assert_eq!(unaffected.message().await.unwrap().unwrap().events.len(), 1);
     }
 
+    /// A quiet watch would otherwise resume at a revision that may be compacted.
+    async fn a_go_client_is_told_its_progress_before_its_stream_ends(member) {
+        let root = add_users(&member, "app/").await;
+        let ann = Session::login(&member, "ann", PASSWORD).await;
+        let (mut ended, created) = watch_as_in_go(&ann, &["app/key", "open"], 0).await;
+        let (mut witness, _) = Watcher::open_by(&root, on("other")).await;
+        let last = revision(root.kv().put(put("other", "")).await.unwrap().get_ref().header.as_ref());
+        witness.events(1).await;
+        revoke(&root, "app/").await;
+        for created in created {
+            let progress = ended.message().await.unwrap().unwrap();
+            assert!(progress.events.is_empty() && !progress.canceled, "{progress:?}");
+            assert_eq!((progress.watch_id, revision(progress.header.as_ref())), (created.watch_id, last));
+        }
+        assert_eq!(ended.message().await.unwrap_err().code(), Code::Unavailable);
+    }
+
     /// Regression: an observer outlived the permission of its user, and failed at the next election without its token.
     async fn an_observer_ends_with_its_permission(member) {
         member.put("app/1", "first").await;
@@ -261,26 +278,6 @@ fn the_watch_of_etcdctl_with_a_password_resumes_when_authentication_is_enabled()
         let lines =
             std::iter::repeat_with(|| watch.line()).filter(|line| !line.starts_with("progress notify"));
         assert_eq!(Vec::from_iter(lines.take(3)), ["PUT", "app/key", "after"]);
-    });
-}
-
-#[test]
-fn a_go_client_is_told_its_progress_before_its_stream_ends() {
-    run_alone(async {
-        let member = start(&["--bcrypt-cost=4"]).await;
-        let root = add_users(&member, "app/").await;
-        let ann = Session::login(&member, "ann", PASSWORD).await;
-        let (mut ended, created) = watch_as_in_go(&ann, &["app/key", "open"], 0).await;
-        let (mut witness, _) = Watcher::open_by(&root, on("other")).await;
-        let last = revision(root.kv().put(put("other", "")).await.unwrap().get_ref().header.as_ref());
-        witness.events(1).await;
-        revoke(&root, "app/").await;
-        for created in created {
-            let progress = ended.message().await.unwrap().unwrap();
-            assert!(progress.events.is_empty() && !progress.canceled, "{progress:?}");
-            assert_eq!((progress.watch_id, revision(progress.header.as_ref())), (created.watch_id, last));
-        }
-        assert_eq!(ended.message().await.unwrap_err().code(), Code::Unavailable);
     });
 }
 

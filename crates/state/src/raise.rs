@@ -19,8 +19,8 @@ use mvcc::WriteTxn;
 use crate::apply::Context;
 use crate::{Command, Error, Event, Output};
 
-/// 2026-01-01T00:00:00Z.
-const EPOCH: Duration = Duration::from_secs(1_767_225_600);
+/// The start of 2026, in milliseconds since 1970.
+pub const EPOCH_MILLIS: i64 = 1_767_225_600_000;
 const BILLION: i64 = 1_000_000_000;
 /// A clock outside this range is wrong. The names of a backup's objects have 12 digits for a revision.
 const CLOCK_REVISIONS: Range<i64> = BILLION..900 * BILLION;
@@ -28,7 +28,7 @@ const CLOCK_REVISIONS: Range<i64> = BILLION..900 * BILLION;
 /// The revision to which a raise goes at this time since 1970; 0 if the clock is wrong.
 #[must_use]
 pub fn clock_revision(now: Duration) -> i64 {
-    let millis = i64::try_from(now.saturating_sub(EPOCH).as_millis()).ok();
+    let millis = i64::try_from(now.as_millis()).ok().map(|millis| millis - EPOCH_MILLIS);
     millis.filter(|millis| CLOCK_REVISIONS.contains(millis)).unwrap_or(0)
 }
 
@@ -81,7 +81,7 @@ mod tests {
     use crate::{AppliedMeta, Life, RAISE_DUE};
 
     fn at(millis: i64) -> Duration {
-        EPOCH + Duration::from_millis(millis.cast_unsigned())
+        Duration::from_millis((EPOCH_MILLIS + millis).cast_unsigned())
     }
 
     fn marked() -> Arc<MemBackend> {

@@ -8,6 +8,7 @@ use api::etcdrs::v1::StandbyStatusRequest;
 use api::etcdserverpb::{AlarmMember, AlarmType};
 use changes::{Follower, Position, Source, Update};
 use client::Client;
+use state::raise;
 use state::standby::Fence;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -25,8 +26,6 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 const ETCD_HASHED_BYTES_MAX: i64 = 1 << 20;
 /// A source that is this many revisions ahead was restored with `--bump-revision`, which looks like a compaction.
 const BUMP_MIN: i64 = 100_000_000;
-/// A forced start and a plain restore raise the revision to the milliseconds since this time, the start of 2026.
-const RAISE_EPOCH_MILLIS: i64 = 1_767_225_600_000;
 
 /// Where a link begins.
 #[derive(Debug)]
@@ -155,7 +154,7 @@ fn next_chain(
 /// Whether ordinary writes lead from the end of a chain to a revision. A raise by the clock is small if it follows another one
 /// closely. It shows by a revision that has caught up with the clock.
 fn may_follow((last, time): (i64, i64), revision: i64, now: i64) -> bool {
-    let raised = time - RAISE_EPOCH_MILLIS - SKEW_MILLIS..=now - RAISE_EPOCH_MILLIS + SKEW_MILLIS;
+    let raised = time - raise::EPOCH_MILLIS - SKEW_MILLIS..=now - raise::EPOCH_MILLIS + SKEW_MILLIS;
     (-1..BUMP_MIN).contains(&(revision - last)) && !raised.contains(&revision)
 }
 
@@ -199,7 +198,7 @@ mod tests {
     fn a_second_raise_by_the_clock_is_no_compaction() {
         const HOUR: i64 = 3_600_000;
         let first_raise = 32_000_000_000;
-        let end = (first_raise + 500, RAISE_EPOCH_MILLIS + first_raise + HOUR);
+        let end = (first_raise + 500, raise::EPOCH_MILLIS + first_raise + HOUR);
         let now = end.1 + HOUR;
         assert!(may_follow(end, first_raise + 200_000, now));
         assert!(!may_follow(end, first_raise + HOUR + 10_000, now));

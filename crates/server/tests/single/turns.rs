@@ -169,6 +169,7 @@ async fn paused_exports_delay_no_page_and_outlast_a_compaction() {
 }
 
 /// Leaves the response to a request unread until the member aborts it, and returns its status. The key `k` has this size.
+#[cfg(test)]
 async fn aborted(method: &str, request: Vec<u8>, value_bytes: usize) -> common::Status {
     let dir = tempfile::tempdir().unwrap();
     let server = Server::start(Config { answer_bytes_max: Some(MIB), ..config(dir.path()) }).await.unwrap();

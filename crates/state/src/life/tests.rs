@@ -136,7 +136,7 @@ fn a_log_is_refused_with_the_state_of_another_life() {
 fn a_standby_tells_a_restore_from_a_change_of_members() {
     let record = |start, incarnations: &[(u64, u64)], forced_mark| {
         let incarnations = incarnations.iter().copied().collect();
-        LifeRecord { start: Some(start), incarnations, forced_mark, forced_member: 0 }.encode_to_vec()
+        LifeRecord { start: Some(start), incarnations, forced_mark, ..LifeRecord::default() }.encode_to_vec()
     };
     let is_same = |found: &[u8]| Life::is_same(&record(0, &[(1, 11)], 0), found);
     assert_eq!(is_same(&record(0, &[(1, 11), (2, 12)], 0)), Some(true));

@@ -121,11 +121,26 @@ impl Standby {
         if let Some((source, attempt)) = source.as_ref().zip(attempt.as_ref()) {
             drop(within(FORCED_TIMEOUT, self.rescue(source, record.generation, attempt.fence)).await);
         }
-        self.propose(record.generation, Step::Force(FORCED_RAISE)).await?;
-        let revision = self.record().final_revision + FORCED_RAISE;
+        let raise = self.forced_raise(source.as_ref()).await;
+        self.propose(record.generation, Step::Force(raise)).await?;
+        let revision = self.record().final_revision + raise;
         let is_fenced = if let Some(source) = &source { self.seal(source).await.is_ok() } else { false };
         tracing::warn!(is_fenced, "promoted the standby by force; the source must not take writes any more");
         Ok(RoleChange { is_new: true, revision })
+    }
+
+    /// The number of revisions that a forced promotion skips. A restore or a forced start may have [raised](state::raise) the
+    /// revision of the source. The source then tells that revision, or this standby has stopped.
+    async fn forced_raise(&self, source: Option<&Source>) -> i64 {
+        let mut seen = 0;
+        if let Some(source) = source {
+            seen = within(FORCED_TIMEOUT, source.revision()).await.unwrap_or(0);
+        }
+        if seen == 0 && !self.record().stopped.is_empty() {
+            seen = state::raise::clock_revision(self.member.host.unix_time());
+        }
+        let behind = seen.saturating_sub(self.member.reader.revision());
+        if behind > FORCED_RAISE / 2 { behind.saturating_add(FORCED_RAISE) } else { FORCED_RAISE }
     }
 
     /// Fences the source, and gets its last writes and leases, without any check.

@@ -144,6 +144,11 @@ fn a_forced_source_stops_only_a_standby_whose_writes_it_has_lost() {
         source[0].put("late", "1").await;
         behind.launch().await;
         assert_eq!(behind.get("late").await.unwrap().value, "1");
+
+        // Regression: the promotion added a billion to its own revision, which the source had passed.
+        let seen = source[0].revision().await;
+        assert_eq!(Shell::ours(&ahead).run(&["standby", "promote", "--force"]).code, Some(0));
+        assert!(ahead.revision().await > seen);
     });
 }
 

@@ -62,6 +62,14 @@ impl Restored {
         self.highest_revision
     }
 
+    /// The distance from the point to the revision that a snapshot restore or a forced start would give a cluster now. The
+    /// backup may not have saved such a cluster yet, so a restore of the point must add at least this.
+    #[must_use]
+    pub fn revisions_behind_clock(&self) -> i64 {
+        let now = Duration::from_millis(times::now().unsigned_abs());
+        state::raise::clock_revision(now).saturating_sub(self.point().revision)
+    }
+
     /// If users or roles had changed at this point and no snapshot had saved them yet: the time of those in this state.
     #[must_use]
     pub fn stale_users(&self) -> Option<i64> {

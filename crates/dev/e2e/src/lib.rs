@@ -85,3 +85,10 @@ pub async fn eventually<T>(what: &str, mut ask: impl AsyncFnMut() -> Option<T>) 
             .await;
     }
 }
+
+/// The revision to which a restore or a forced start goes now: the milliseconds since 2026.
+#[must_use]
+pub fn clock_revision() -> i64 {
+    let now = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
+    i64::try_from(now.as_millis()).unwrap_or(i64::MAX) - 1_767_225_600_000
+}

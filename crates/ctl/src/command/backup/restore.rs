@@ -136,6 +136,7 @@ async fn export(invocation: Invocation) -> Outcome {
     let restored = restore(&backup, &options, &mut signals).await?;
     let (point, keys, stale_users) = (restored.point(), restored.keys(), restored.stale_users());
     let bump = restored.highest_revision().saturating_sub(point.revision).saturating_add(BUMP_MARGIN);
+    let bump = bump.max(restored.revisions_behind_clock());
     let bytes = with_progress(&backup, &mut signals, restored.write(part.file().try_clone()?)).await?;
     part.finish()?;
     if let Some(time) = stale_users.map(times::format) {

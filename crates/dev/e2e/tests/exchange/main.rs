@@ -277,10 +277,10 @@ each_target! {
         utl.args(["snapshot", "restore"]).arg(&snapshot).arg("--data-dir").arg(plain.data_dir());
         utl.arg(format!("--initial-cluster=default={}", plain.peer_url()));
         succeeded(&utl.args(["--initial-advertise-peer-urls", plain.peer_url()]).output().unwrap());
-        let began = clock_revision();
+        let began = e2e::clock_revision();
         plain.launch().await;
         let by_clock = plain.revision().await;
-        assert!((began..=clock_revision()).contains(&by_clock), "{by_clock}");
+        assert!((began..=e2e::clock_revision()).contains(&by_clock), "{by_clock}");
         let explicit = restore(Target::Binary, &snapshot, &["--bump-revision", "1000", "--mark-compacted"]).await;
         for (restored, bump) in [(plain, by_clock - revision), (explicit, 1000)] {
             assert_eq!(restored.revision().await, revision + bump);
@@ -292,12 +292,6 @@ each_target! {
             assert_eq!(restored.put("k", "next").await.header.unwrap().revision, revision + bump + 1);
         }
     }
-}
-
-/// The milliseconds since 2026.
-fn clock_revision() -> i64 {
-    let now = std::time::UNIX_EPOCH.elapsed().unwrap();
-    i64::try_from(now.as_millis()).unwrap() - 1_767_225_600_000
 }
 
 /// An invalid file is rejected with a reason, and no files remain. `snapshot status` rejects it, too.

@@ -400,12 +400,16 @@ impl<'a> Restorer<'a> {
             return Ok((identity, origin));
         }
         tracing::info!(location = export::printable(&plan.location), "restoring the backup");
-        let Exported { snapshot, point, revisions_behind } = self.export(plan, data_dir).await?;
+        let Exported { snapshot, point, revisions_behind, revisions_behind_clock } =
+            self.export(plan, data_dir).await?;
         // Each number that the backup lacks may belong to a cluster that has served with a raised revision.
         let margins = (number - plan.saved_number.unwrap_or(0)).max(1).cast_signed();
-        let margin = plan.request.bump_revision.unwrap_or(BUMP_MARGIN * margins);
+        let bump = match plan.request.bump_revision {
+            Some(margin) => revisions_behind.saturating_add(margin),
+            None => revisions_behind.saturating_add(BUMP_MARGIN * margins).max(revisions_behind_clock),
+        };
         let mut options = RestoreOptions::new(snapshot, work_dir(data_dir).join(cluster_id.to_string()));
-        options.bump_revision = Some(revisions_behind.saturating_add(margin));
+        options.bump_revision = Some(bump);
         let founder = Founder::new(identity, origin.clone(), life::random(self.host));
         let runtime = tokio::runtime::Handle::current();
         let import = Host::REAL.blocking(move || runtime.block_on(datadir::restore(&options, &founder)));

@@ -143,10 +143,13 @@ async fn a_restored_cluster_has_everything(member: Member, restored_as: Target) 
     }
     backup.finish(running, &member).await;
 
+    let clock_revision = etcd_rs_e2e::clock_revision();
     let said = backup.ask("export @ out.db");
     assert_eq!(said.err, "");
     let printed: Vec<&str> = said.out.lines().last().unwrap().split_whitespace().skip(4).collect();
-    assert_eq!(printed, ["--bump-revision", "1000000000", "--mark-compacted"]);
+    assert_eq!([printed[0], printed[2]], ["--bump-revision", "--mark-compacted"]);
+    // Regression: a billion stayed below a cluster that a forced start had raised since the backup's end.
+    assert!(member.revision().await + printed[1].parse::<i64>().unwrap() >= clock_revision);
     let bumps = restored_as != Target::Real || !etcd_rs_e2e::real_is_before("3.5");
     let flags = if bumps { &printed[..] } else { &[] };
     let (mut copy, output) = Member::restored(restored_as, &backup.path("out.db"), flags);

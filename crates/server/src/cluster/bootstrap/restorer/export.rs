@@ -27,6 +27,8 @@ pub(super) struct Exported {
     pub(super) point: String,
     /// The distance to the highest revision that clients are known to have seen.
     pub(super) revisions_behind: i64,
+    /// The distance to the revision of a cluster that has [raised](state::raise) it by the clock, and is not saved yet.
+    pub(super) revisions_behind_clock: i64,
 }
 
 /// A location for a message, without a password or a token.
@@ -164,6 +166,7 @@ async fn write_snapshot(
         let own = Store::open(&config.backup_location)?.catalog().await?;
         highest = own.ranges().iter().map(|range| range.to.revision).fold(highest, i64::max);
     }
+    let revisions_behind_clock = restored.revisions_behind_clock();
     let snapshot = directory.join("snapshot.db");
     let failed = |source| backup::Error::Io { what: format!("cannot create {}", snapshot.display()), source };
     let file = std::fs::File::options().write(true).create_new(true).mode(0o600).open(&snapshot);
@@ -172,6 +175,7 @@ async fn write_snapshot(
         snapshot,
         point: point.to_string(),
         revisions_behind: highest.saturating_sub(point.revision),
+        revisions_behind_clock,
     })
 }
 

@@ -150,6 +150,7 @@ impl Core {
         let mut backoff = Backoff::new();
         let mut logged_in = false;
         let (mut left, mut unsent_left) = (READ_ATTEMPTS, UNSENT_REPEATS);
+        let mut others_left = self.options.endpoints.len().saturating_sub(1);
         loop {
             let connection = self.pool.pick();
             let waiting = connection.waiting();
@@ -174,11 +175,13 @@ impl Core {
             if is_cut_off {
                 connection.mark_down();
             }
-            let verdict =
-                match self.pool.another_may_accept(&failure) || is_cut_off && repeat == Repeat::Harmless {
-                    true => Verdict::Again,
-                    false => judge(&failure, repeat),
-                };
+            // Each such attempt takes the member's whole timeout, so each other endpoint gets one.
+            let tries_another = is_cut_off && repeat == Repeat::Harmless && others_left > 0;
+            others_left -= usize::from(tries_another);
+            let verdict = match self.pool.another_may_accept(&failure) || tries_another {
+                true => Verdict::Again,
+                false => judge(&failure, repeat),
+            };
             if verdict != Verdict::NextEndpoint {
                 unreachable_since = Instant::now();
             }
@@ -295,6 +298,7 @@ mod tests {
         let late = || (7, Err(Status::deadline_exceeded(status::CONTEXT_DEADLINE_EXCEEDED.text())));
         let two = ["127.0.0.1:0"; 2];
         call(&core(&two), Repeat::Harmless, vec![late(), (0, Ok(()))]).await.unwrap();
+        call(&core(&two), Repeat::Harmless, vec![late(), late()]).await.unwrap_err();
         call(&core(&two[..1]), Repeat::Harmless, vec![late()]).await.unwrap_err();
         let core = core(&two);
         call(&core, Repeat::Unsafe, vec![late()]).await.unwrap_err();

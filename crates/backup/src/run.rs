@@ -136,7 +136,7 @@ struct Run {
     jobs: Jobs,
     running: JoinSet<Done>,
     link: Option<Link>,
-    /// The number of links that were opened. Each takes the next endpoint.
+    /// The number of the next link, which selects its endpoint.
     opened: usize,
     is_opening: bool,
     is_saving: bool,
@@ -269,7 +269,7 @@ impl Run {
             return Err(Error::Store(format!("the last changes were not saved to {location}")));
         }
         // Idle observations prove the revision of a time. Without them no change is lost, so this upload may fail.
-        self.seal(OpenChain::has_records).await?;
+        self.seal(OpenChain::lacks_last_segment).await?;
         self.until(sleep_until(deadline.min(Instant::now() + STOP_RESERVE))).await?;
         if let Some(tail) = self.chain.as_ref().and_then(|chain| chain.tail)
             && let Ok(done) = timeout_at(deadline, self.audit_job(tail)).await
@@ -494,6 +494,10 @@ impl Run {
     async fn lost(&mut self, error: Error) -> Result<()> {
         if let Error::Changes(changes::Error::Discontinued(reason)) = error {
             let goes_on = matches!(reason, Discontinuity::Compacted(_) | Discontinuity::FarBehind(_));
+            if goes_on {
+                // The new chain begins at this member. After a forced start, each other one would cost a timeout.
+                self.opened += self.jobs.client.endpoints().len() - 1;
+            }
             return self.end_chain(&reason.to_string(), goes_on).await;
         }
         self.unfollow().await?;

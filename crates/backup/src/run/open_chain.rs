@@ -56,6 +56,8 @@ pub(super) struct OpenChain {
     records: Vec<u8>,
     /// Whether the open segment has more than idle observations.
     is_changed: bool,
+    /// Whether the last sealed segment says that the writer has stopped.
+    has_hold: bool,
     /// Whether the next observation is saved even if it is idle.
     wants_observation: bool,
     /// What the store has taken; `None` before the first snapshot.
@@ -84,6 +86,7 @@ impl OpenChain {
             position,
             records: Vec::new(),
             is_changed: false,
+            has_hold: false,
             wants_observation: true,
             tail: None,
             saved_users: None,
@@ -153,6 +156,11 @@ impl OpenChain {
         !self.records.is_empty()
     }
 
+    /// Whether a stop must seal another segment. That may be empty, if the source was lost before the stop.
+    pub(super) const fn lacks_last_segment(&self) -> bool {
+        self.has_records() || (self.is_confirmed && self.has_snapshot() && !self.has_hold)
+    }
+
     pub(super) const fn is_full(&self) -> bool {
         self.records.len() >= SEGMENT_BYTES
     }
@@ -185,6 +193,7 @@ impl OpenChain {
             (std::mem::take(&mut self.records), Sealer::new(&backup.keys, &name.to_string()));
         let object = blocking(move || sealer.push(&header.with(&records), true)).await;
         self.is_changed = false;
+        self.has_hold = hold_millis.is_some();
         self.replay_bytes += object.len() as u64;
         (name, object)
     }

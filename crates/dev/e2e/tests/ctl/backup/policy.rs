@@ -154,6 +154,24 @@ fn a_replaced_cluster_returns_only_when_its_successor_is_not_saved() {
     });
 }
 
+/// Regression: the backup of a successor that had died stopped like a killed one, and kept the location for 11 minutes.
+#[test]
+fn a_backup_that_stops_without_its_source_frees_the_location() {
+    run(Target::Binary, async |old| {
+        let backup = Backup::of(Shell::ours(&old));
+        let mut new = Member::start(Target::Binary).await;
+        drop(backup.begin(&old, "").await);
+        let successor = beside(&backup, &new);
+        let running = successor.begin(&new, "").await;
+        new.put("last", "").await;
+        successor.saved(&new).await;
+        new.kill();
+        stop(running).await;
+        backup.says("verify @");
+        logs(&backup.start(""), "saved a snapshot");
+    });
+}
+
 /// Regression: a process that had outlived its source, or a pause, continued its chain. The successor then counted as a copy.
 #[test]
 fn an_interrupted_backup_does_not_continue_its_chain_behind_a_successor() {

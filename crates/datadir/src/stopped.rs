@@ -38,6 +38,8 @@ pub struct LogOptions {
     pub wal_dir: Option<PathBuf>,
     /// Whether a missing or damaged log is read as far as possible, instead of being an error.
     pub allow_loss: bool,
+    /// Whether a restored state that has never served keeps its revision. By default it is [raised](raise), as by a start.
+    pub keeps_revision: bool,
 }
 
 /// The data of a stopped member, as of the last entry of its log.
@@ -124,7 +126,9 @@ impl StoppedMember {
             let cause = loss.map(|loss| format!(": {loss}")).unwrap_or_default();
             return Err(Error::DataDir(format!("{} contains no usable data{cause}", member.display())));
         };
-        state.raise_if_due().map_err(failed)?;
+        if !options.keeps_revision {
+            state.raise_if_due().map_err(failed)?;
+        }
         let provenance = state.provenance(&copy);
         let (backend, reader) = (state.backend, state.machine.state().reader.clone());
         Ok(Some(Self {

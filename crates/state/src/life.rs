@@ -164,6 +164,11 @@ impl Life {
         });
     }
 
+    /// Whether a forced start has ever raised the revision.
+    pub fn has_forced_raise(&self) -> bool {
+        self.known.read().record.forced_to != 0
+    }
+
     /// The revisions before and after the last raise of a forced start, in an encoded record. Whoever has a revision
     /// between them has writes that the cluster has lost.
     #[must_use]

@@ -30,7 +30,7 @@ pub(super) static COMMAND: Command = Command {
            exits with its exit code. If the lock is lost, or cannot be renewed for its --ttl, sends SIGTERM to the command\n\
            and its descendants, and SIGKILL after 5 seconds. The exit code is then 1.\n\
            Passes SIGTERM on to the command and its descendants, and holds the lock until they have ended. On Linux, the\n\
-           command gets SIGKILL if this program dies.\n\
+           command gets SIGKILL if this program dies, unless it has changed its user.\n\
            Without a command, prints the key of the lock and holds it until SIGINT or SIGTERM.",
     flags: &[Flag::new("ttl", Kind::Int, "10", "time to live of the lock if this client fails, in seconds")],
     action: run!(lock),

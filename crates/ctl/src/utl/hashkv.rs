@@ -8,7 +8,7 @@ mod history;
 use std::path::Path;
 use std::time::Duration;
 
-use datadir::{LogOptions, StoppedMember};
+use datadir::StoppedMember;
 use mvcc::KvHash;
 
 use super::database::{self, Access};
@@ -45,7 +45,7 @@ async fn run(invocation: Invocation) -> Outcome {
 
 async fn hash(path: &Path, revision: i64, lock_timeout: Option<Duration>) -> Outcome<KvHash> {
     if let Some(dir) = StoppedMember::find(path) {
-        let copy = MemberCopy::read(&dir, &LogOptions::default(), lock_timeout).await?;
+        let copy = MemberCopy::read_as_stored(&dir, lock_timeout).await?;
         let _shown = ElapsedTime::show("hashing");
         return copy.member.reader().hash_kv(revision).map_err(words);
     }

@@ -41,6 +41,13 @@ impl MemberCopy {
         Ok(Self { member, scratch })
     }
 
+    /// Like [`read`](Self::read), with a result that does not depend on the clock, so that hosts can be compared.
+    pub(crate) async fn read_as_stored(dir: &Path, lock_timeout: Option<Duration>) -> Outcome<Self> {
+        let mut log = LogOptions::default();
+        log.keeps_revision = true;
+        Self::read(dir, &log, lock_timeout).await
+    }
+
     /// Writes a snapshot of the member.
     pub(crate) fn save(&self, file: &File) -> datadir::Result<()> {
         self.member.write_snapshot(BufWriter::with_capacity(1 << 20, file))
@@ -60,7 +67,7 @@ impl SnapshotFile {
         let Some(dir) = StoppedMember::find(argument) else {
             return Ok(Self { path: argument.to_owned(), _scratch: None });
         };
-        let copy = MemberCopy::read(&dir, &LogOptions::default(), lock_timeout).await?;
+        let copy = MemberCopy::read_as_stored(&dir, lock_timeout).await?;
         let path = copy.scratch.path().join("snapshot.db");
         let file = File::create(&path)
             .map_err(|error| with_remedy(&format!("create {}: {error}", path.display())))?;

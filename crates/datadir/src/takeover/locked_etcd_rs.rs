@@ -27,7 +27,8 @@ impl LockedEtcdRs {
     /// # Errors
     /// As for [`StoppedMember::read`].
     pub async fn read(&self, wal_dir: Option<&Path>, scratch: &Path) -> Result<StoppedMember> {
-        let options = LogOptions { wal_dir: wal_dir.map(Path::to_owned), allow_loss: false };
+        let options =
+            LogOptions { wal_dir: wal_dir.map(Path::to_owned), allow_loss: false, keeps_revision: true };
         StoppedMember::read_locked(&self.0.member, &options, scratch).await
     }
 

@@ -60,18 +60,18 @@ impl ForcedStart {
         // Two encoded batches in a row are one batch.
         [keep.entry(), raise::after_forced_start(member.host.unix_time()).entry()].concat().into()
     }
+}
 
-    /// Waits until that entry is applied. It reverts a removal of this member among the last entries of the old log.
-    /// A failure of the log is reported later.
-    pub(super) async fn complete(self, node: &Node) {
-        let Some(forced) = node.status().committed else { return };
-        drop(node.wait_applied(forced.index).await);
-        // A member of 0.2.0 does not know the raise, so it can join only by a snapshot.
-        if self.may_lack_writes
-            && let Err(error) = node.purge_applied().await
-        {
-            tracing::warn!(%error, "cannot purge the log after the forced start");
-        }
+/// Waits until the entry of a forced start is applied. It reverts a removal of this member among the last entries of the old
+/// log. A failure of the log is reported later.
+pub(super) async fn complete(member: &MemberState, node: &Node) {
+    let Some(forced) = node.status().committed else { return };
+    drop(node.wait_applied(forced.index).await);
+    // A member of 0.2.0 does not know the raise, so it can join only by a snapshot. An interrupted start may have raised.
+    if member.life.has_forced_raise()
+        && let Err(error) = node.purge_applied().await
+    {
+        tracing::warn!(%error, "cannot purge the log after the forced start");
     }
 }
 

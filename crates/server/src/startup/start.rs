@@ -16,7 +16,7 @@ use state::MemberRole;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::check_files::CheckedFiles;
-use super::forced_start::ForcedStart;
+use super::forced_start::{self, ForcedStart};
 use super::ports::Ports;
 use super::root_password::RootPassword;
 use super::running_member::{GONE, RunningMember, Threads};
@@ -248,8 +248,8 @@ async fn open_log(
         drop(node.shutdown().await);
         return Err(error.into());
     }
-    if let Some(forced) = forced {
-        forced.complete(&node).await;
+    if forced.is_some() {
+        forced_start::complete(&member, &node).await;
     }
     // As in etcd, tokens become invalid when the member restarts. So tokens assigned by entries that are
     // already in the log are rejected, whether these are committed or not.

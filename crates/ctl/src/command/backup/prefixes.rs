@@ -30,7 +30,7 @@ pub(super) fn expect_keys(selections: &[Selection], restored: &Restored) -> Outc
         let deletes = options.delete_newer && (*has_live_keys || !options.existed.is_empty());
         if !deletes && !restored.has_prefix(options.prefix.clone())? {
             return Err(Failure::error(format!(
-                "the backup has no key with prefix {} at {}; nothing was written",
+                "the backup has no key with prefix {} at {}; nothing was written. --to-time and --to-revision select an earlier point",
                 quote(&options.prefix),
                 restored.point()
             )));

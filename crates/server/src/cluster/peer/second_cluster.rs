@@ -31,8 +31,8 @@ pub(super) fn stop_if_called<B>(source: &PeerSource, stop: &OnceLock<()>, reques
     let why = format!(
         "this member has started without data and bootstrapped a second cluster, but the leader of the first one calls it \
          from {from}; it stops serving clients. {} keeps the writes since that start. If the member's disk is not mounted, \
-         mount it. If its data is lost, move that directory aside, run `member remove` and `member add`, and start with \
-         --initial-cluster-state=existing. To keep the second cluster instead, start once with --force-new-cluster",
+         mount it. If its data is lost, move that directory aside, and start with --auto-join; or run `member remove` and \
+         `member add`, and start with the settings that `member add` prints. To keep the second cluster instead, start once with --force-new-cluster",
         member.data_dir.display()
     );
     let member = Arc::clone(member);

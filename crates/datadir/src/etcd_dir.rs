@@ -256,7 +256,7 @@ fn consistent_index(database: &Reader<File>) -> Result<u64> {
     index.map_err(|_| Error::DataDir("the consistent index of the database is invalid".to_owned()))
 }
 
-/// Whether a database records its format, as it does from etcd 3.6 on.
+/// Whether a database records its format, as it does from etcd 3.6 on, and after a restore of our snapshot.
 fn has_storage_version(database: &Reader<File>) -> Result<bool> {
     let meta = database.bucket(META)?.ok_or(boltdb::Error::Invalid)?;
     Ok(meta.get(b"storageVersion")?.is_some())

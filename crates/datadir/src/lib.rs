@@ -28,8 +28,7 @@
 //!
 //! The *cluster version* is not converted in either direction. A member that starts from a snapshot creates a
 //! new cluster, which agrees on its own version, and an etcd older than the recorded version would refuse to
-//! start. For the same reason the storage version is always 3.6.0: the format has not changed up to 3.7.0,
-//! etcd 3.6 and 3.7 accept it, and older versions ignore it.
+//! start. For the same reason the storage version is always 3.5.0, which etcd 3.4 to 3.7 accept.
 
 pub mod data_dir;
 mod disputed;

@@ -13,8 +13,8 @@ use crate::buckets::{
 };
 use crate::{Error, HashingSink, Result};
 
-/// The version of etcd's storage format that is written.
-pub const STORAGE_VERSION: &str = "3.6.0";
+/// The version of etcd's storage format that is written. etcd 3.4 panics on a higher one, and 3.6 and 3.7 raise this one.
+pub const STORAGE_VERSION: &str = "3.5.0";
 
 /// The records of a small bucket, which must be written in order.
 pub type SortedRecords = BTreeMap<Vec<u8>, Vec<u8>>;

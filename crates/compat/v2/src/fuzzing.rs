@@ -51,15 +51,21 @@ pub fn stored(bytes: &[u8]) {
 pub fn replay(bytes: &[u8]) {
     let mut parts = bytes.splitn(2, |byte| *byte == b'\n');
     let mut part = || parts.next().unwrap_or_default();
-    let Ok(mut store) = Replay::from_snapshot(part()) else { return };
+    let json = part();
+    let Ok(mut store) = Replay::from_snapshot(json) else { return };
     let before = store.index();
     if store.apply(Bytes::copy_from_slice(part())).is_ok() {
         assert!(store.index() >= before);
     }
+    let mut export = crate::Export::default();
     for put in store.finish(|_| 1) {
         let is_account = put.key.starts_with(b"__etcd_v2//");
         assert!(is_account || place(&put.key).is_some(), "{:?}", put.key);
+        if crate::Export::takes(&put.key) {
+            export.add(KeyValue { key: put.key, value: put.value, ..KeyValue::default() }, false);
+        }
     }
+    drop(export.into_store(json, store.index()));
 }
 
 #[cfg(test)]

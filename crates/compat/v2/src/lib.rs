@@ -26,6 +26,7 @@ mod accounts;
 mod auth;
 mod error;
 mod expire;
+mod export;
 mod follow;
 mod form;
 #[cfg(any(test, feature = "fuzzing"))]
@@ -53,6 +54,7 @@ mod write_queues;
 
 pub use accounts::basic_credentials;
 pub use error::Refusal;
+pub use export::Export;
 pub use member::{Activity, Keyspace, Member, Peer, Position};
 pub use path::{PREFIX, keys};
 pub use replay::Replay;

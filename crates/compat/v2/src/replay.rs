@@ -31,8 +31,8 @@ use crate::path::{NodePath, Place, place};
 use crate::request::{Condition, KeyRequest, Operation};
 use crate::write::write_until;
 
-const KEYS: &str = "/1";
-const ACCOUNTS: &str = "/2";
+pub(crate) const KEYS: &str = "/1";
+pub(crate) const ACCOUNTS: &str = "/2";
 /// etcd refuses changes of these directories themselves.
 const READ_ONLY: [&str; 3] = ["", "/0", KEYS];
 
@@ -191,6 +191,14 @@ impl Replay {
     #[must_use]
     pub fn index(&self) -> i64 {
         self.0.lock().revision
+    }
+
+    /// Whether requests of the v2 API need a permission.
+    #[must_use]
+    pub fn has_authentication(&self) -> bool {
+        let path = NodePath::new(ACCOUNTS).child("enabled");
+        let memory = self.0.lock();
+        memory.keys.get(&path.file()).is_some_and(|kv| Stored::new(path, false, kv).record.value == "true")
     }
 
     /// Whether there are no nodes, users and roles.

@@ -23,7 +23,7 @@ use crate::watch::watch;
 
 const METHODS: [Method; 5] = [Method::HEAD, Method::GET, Method::PUT, Method::POST, Method::DELETE];
 /// The depth of a path. The reads for a missing node grow with the square of its depth.
-const LEVELS_MAX: usize = 256;
+pub(crate) const LEVELS_MAX: usize = 256;
 
 pub(crate) async fn serve<M: Member>(
     service: &Service,

@@ -80,6 +80,17 @@ impl EtcdDir {
     /// # Errors
     /// The directory does not belong to an etcd, an etcd is running on it, or a file is damaged.
     pub(crate) fn open(dir: &Path, log_dir: Option<&Path>) -> Result<Self> {
+        Self::open_with(dir, log_dir, lock)
+    }
+
+    /// Like [`open`](Self::open), also while etcd runs. Any read may then fail.
+    pub(crate) fn open_unlocked(dir: &Path, log_dir: Option<&Path>) -> Result<Self> {
+        Self::open_with(dir, log_dir, |path| {
+            File::open(path).map_err(Error::io(format!("open {}", path.display())))
+        })
+    }
+
+    fn open_with(dir: &Path, log_dir: Option<&Path>, lock: fn(&Path) -> Result<File>) -> Result<Self> {
         data_dir::check_unmixed(dir)?;
         let snap = dir.join("member/snap");
         let path = snap.join("db");

@@ -15,7 +15,7 @@ pub(crate) mod fuzzing;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use prost::Message;
@@ -123,17 +123,7 @@ impl Members {
     /// # Errors
     /// The directory or a file cannot be read.
     pub(crate) fn of_snapshot(dir: &Path, committed: u64) -> Result<Self> {
-        let list = || format!("list {}", dir.display());
-        let mut paths = Vec::new();
-        for file in fs::read_dir(dir).map_err(Error::io(list()))? {
-            let path = file.map_err(Error::io(list()))?.path();
-            if path.extension().is_some_and(|extension| extension == "snap") {
-                paths.push(path);
-            }
-        }
-        // Term and index have a fixed length, so the names are in order.
-        paths.sort_unstable();
-        for path in paths.iter().rev() {
+        for path in snapshot_paths(dir)?.iter().rev() {
             let file = fs::read(path).map_err(Error::io(format!("read {}", path.display())))?;
             // After a crash, the newest snapshot may be incomplete. Like etcd, this then uses the previous
             // one.
@@ -235,6 +225,57 @@ impl Members {
         let mut others = self.records.values().filter(|member| member.id != id);
         others.any(|member| member.peer_urls.iter().any(|url| urls.contains(url)))
     }
+}
+
+/// `raftpb.Snapshot`, with all of its metadata.
+#[derive(Clone, PartialEq, Message)]
+struct WholeSnapshot {
+    #[prost(bytes = "bytes", tag = "1")]
+    store: Bytes,
+    #[prost(bytes = "bytes", tag = "2")]
+    metadata: Bytes,
+}
+
+/// Changes the JSON of the v2 store in the only snapshot file of a restored directory `dir`. The file is not synced.
+///
+/// # Errors
+/// There is no valid file, or writing failed.
+pub(crate) fn replace_v2_store(
+    dir: &Path,
+    change: impl FnOnce(&[u8]) -> serde_json::Result<Vec<u8>>,
+) -> Result<()> {
+    let paths = snapshot_paths(dir)?;
+    let [path] = &paths[..] else {
+        return Err(Error::DataDir(format!(
+            "{} has {} snapshot files instead of one",
+            dir.display(),
+            paths.len()
+        )));
+    };
+    let invalid =
+        |error: &dyn std::fmt::Display| Error::DataDir(format!("{} is invalid: {error}", path.display()));
+    let file = fs::read(path).map_err(Error::io(format!("read {}", path.display())))?;
+    let file = SnapshotFile::decode(&file[..]).map_err(|error| invalid(&error))?;
+    let mut snapshot = WholeSnapshot::decode(file.data).map_err(|error| invalid(&error))?;
+    snapshot.store = change(&snapshot.store).map_err(|error| invalid(&error))?.into();
+    let data = snapshot.encode_to_vec();
+    let file = SnapshotFile { crc: crc32c::crc32c(&data), data: data.into() };
+    fs::write(path, file.encode_to_vec()).map_err(Error::io(format!("write {}", path.display())))
+}
+
+/// The snapshot files in `dir`, from the oldest to the newest.
+fn snapshot_paths(dir: &Path) -> Result<Vec<PathBuf>> {
+    let list = || format!("list {}", dir.display());
+    let mut paths = Vec::new();
+    for file in fs::read_dir(dir).map_err(Error::io(list()))? {
+        let path = file.map_err(Error::io(list()))?.path();
+        if path.extension().is_some_and(|extension| extension == "snap") {
+            paths.push(path);
+        }
+    }
+    // Term and index have a fixed length, so the names are in order.
+    paths.sort_unstable();
+    Ok(paths)
 }
 
 #[cfg(test)]

@@ -32,6 +32,7 @@ use state::{AppliedMeta, StateMachine, Unobserved};
 use crate::error::{Error, Result};
 use crate::etcd_dir::{EtcdDir, ever_known};
 use crate::etcd_entry::{self, Meaning};
+use crate::takeover::EtcdFacts;
 use crate::unfinished::check_free;
 use crate::{Founder, MemberRecord, disputed, import, open_for_replay, v2_keys};
 
@@ -107,7 +108,8 @@ impl Migration {
     /// applied entries and their total number. If the migration fails, the new files are deleted.
     ///
     /// # Errors
-    /// The source is damaged, the result of an entry in its log depends on the release of etcd, or writing failed.
+    /// The source is damaged or has an [obstacle](EtcdFacts), the result of an entry in its log depends on the release of
+    /// etcd, or writing failed.
     pub async fn run(
         &self,
         founder: &Founder,
@@ -118,8 +120,10 @@ impl Migration {
         let kept = founder.with_ids_of(ClusterId::new(source.cluster_id), &source.members);
         let founder = kept.as_ref().unwrap_or(founder);
         let identity = founder.identity;
-        let write =
-            async |state: &Path| replay(source, founder, state, progress, 0, &mut |_, _, _| Ok(())).await;
+        let mut check = |_: &mvcc::Reader, backend: &dyn Backend, v2: &v2::Replay| {
+            EtcdFacts::of_state(backend, v2)?.check()
+        };
+        let write = async |state: &Path| replay(source, founder, state, progress, 0, &mut check).await;
         let revision = founder.place(&self.data_dir, None, write).await?;
         Ok(Migrated {
             revision,

@@ -23,7 +23,7 @@ use crate::etcd_dir::EtcdDir;
 use crate::{Founder, Identity, MemberRecord, Origin, RestoreOptions, data_dir, restore, unfinished};
 
 /// The original is kept inside `member`. Runbooks move that directory away, and then need an empty data directory.
-const ORIGINAL: &str = "etcdutl";
+pub(crate) const ORIGINAL: &str = "etcdutl";
 
 /// Converts `dir` if etcd's `snapshot restore` has written it, and keeps the original. Does nothing if `dir` has no data
 /// of etcd. `name` is the member's `--name`, and `incarnation` is that of a [`Founder`].

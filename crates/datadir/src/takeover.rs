@@ -5,12 +5,17 @@
 
 mod digest;
 pub(crate) mod entry_file;
+mod etcd_facts;
 mod layout;
 mod locked_etcd;
 mod locked_etcd_rs;
+mod old_copies;
 pub(crate) mod record;
+mod restored_etcd;
 
+pub use self::etcd_facts::{EtcdFacts, Obstacle};
 pub use self::layout::{Contents, Layout};
 pub use self::locked_etcd::{EtcdLock, LockedEtcd, SourceLog};
 pub use self::locked_etcd_rs::{LockedEtcdRs, flushed_members};
 pub use self::record::{Record, Store};
+pub use self::restored_etcd::RestoredEtcd;

@@ -88,7 +88,7 @@ pub use startup::{Environment, Server, lists_only_others, main, notify_systemd, 
 /// What the commands of a switch share with a member's takeover.
 #[doc(hidden)]
 pub mod takeover {
-    pub use crate::startup::takeover::{Etcd, NEEDS_OPERATOR, data_bytes};
+    pub use crate::startup::takeover::{Etcd, EtcdRelease, HELD_BACK, TRIAL_DIR, data_bytes};
 }
 pub use tls::{Settings as TlsSettings, Version as TlsVersion};
 pub use transport::listener::Network;

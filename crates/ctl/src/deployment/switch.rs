@@ -39,6 +39,8 @@ const PROTOCOL_TIME: Duration = Duration::from_secs(10);
 const PATIENCE: Duration = Duration::from_secs(20);
 /// A member that follows a decision of the others also reports an obstacle, but only for some seconds.
 const OBSTACLE_AGE: Duration = Duration::from_secs(10);
+const OPEN_MEMBER_LIST: &str = "\nAfterwards a client needs a token to list the members. Patroni up to 4.1.0 loses its leader key, \
+                                unless it has `use_proxies: true`.";
 const LOST_HOST: &str = "If a host is lost for good, follow \"A lost host\" in migration.md.";
 const NEW_HOST: &str =
     "To add a new host to a switched cluster, follow \"After the switch\" in migration.md.";
@@ -69,7 +71,8 @@ pub(crate) static FROM_ETCD: Command = Command {
            \n\
            The command runs `migrate-from-etcd --check` on each host, and asks for confirmation. It then adds a drop-in to\n\
            etcd's units, and restarts one member at a time. After the last one, the members convert their data together.\n\
-           URLs, IDs, certificates, revisions, leases and users stay. etcd's data stays in DATA_DIR/member/previous.\n\
+           URLs, IDs, certificates, revisions, leases and users stay. etcd's data stays in DATA_DIR/member/previous,\n\
+           until the next defragmentation.\n\
            \n\
            After an interruption, repeat the command, or bring etcd back with switch-to-etcd.",
     flags: &FLAGS,
@@ -168,9 +171,11 @@ impl Switch<'_> {
         let consequence = match (target, converting.is_empty()) {
             (Store::EtcdRs, _) => {
                 let seconds = states.iter().map(|state| state.report.member.pause_seconds).max().unwrap_or(0);
+                let has_open_list = states.iter().any(|state| state.report.member.has_open_member_list);
                 format!(
-                    "The members will restart. Then reads and writes pause for about {} s.",
-                    seconds.max(1)
+                    "The members will restart. Then reads and writes pause for about {} s.{}",
+                    seconds.max(1),
+                    if has_open_list { OPEN_MEMBER_LIST } else { "" }
                 )
             }
             (Store::Etcd, true) => "The members will restart. They have etcd's data, which stays.".to_owned(),
@@ -203,10 +208,10 @@ impl Switch<'_> {
         self.expect_writes(&states)?;
         let units = BTreeSet::from_iter(self.members.iter().map(|member| member.unit.as_str()));
         report(format!("The cluster runs {target}, in {}.", Vec::from_iter(units).join(", ")));
-        if !converting.is_empty() && (target == Store::Etcd || is_on_etcd) {
-            report(format!(
-                "On each host, member/previous in the data directory has the data of {old}, with all secrets."
-            ));
+        if !converting.is_empty() && target == Store::EtcdRs && is_on_etcd {
+            report(
+                "On each host, member/previous has the data of etcd, with all secrets, until the next defragmentation.",
+            );
         }
         Ok(())
     }

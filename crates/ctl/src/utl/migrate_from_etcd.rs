@@ -19,7 +19,7 @@ pub(crate) static COMMAND: Command = Command {
     usage: "<data directory of a stopped etcd> [options]\n--check [data directory] [options]",
     short: "Creates an etcd-rs data directory from that of a stopped etcd 3",
     long: "Copies the database and the committed entries of the log. The data directory of etcd is not changed. The command\n\
-           fails while etcd runs.\n\
+           fails while etcd runs, under the alarm CORRUPT, and if only the v2 API has authentication.\n\
            \n\
            A single member keeps its name and its URLs. A member of a larger cluster needs --initial-cluster: stop all\n\
            members, copy the data directory of the last leader to every host, and run this command there with the --name\n\

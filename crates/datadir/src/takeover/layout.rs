@@ -8,7 +8,7 @@
 //! ```
 //!
 //! A swap exchanges both names atomically. So `member` always exists, and no program mistakes the directory for an empty one.
-//! The old data is never deleted: only a directory with `PREPARED` is, and the work in `member.converting`.
+//! No step deletes the old data. It stays until it is [superseded](super::old_copies).
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
@@ -17,6 +17,7 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 
+use super::old_copies::{old_log_name, remove};
 use super::record::{Record, Store};
 use crate::data_dir::{self, DIVERGED, LOG};
 use crate::error::{Error, Result};
@@ -24,7 +25,7 @@ use crate::unfinished;
 
 const PREPARED: &str = "PREPARED";
 const FINISHED: &str = "TAKEOVER";
-const PREVIOUS: &str = "previous";
+pub(super) const PREVIOUS: &str = "previous";
 /// Holds etcd's `snap` while a file has that name, which keeps etcd from starting.
 const HIDDEN_SNAP: &str = "snap.part";
 const UNDECIDED: &str = "the members have not decided yet whether they use this data. Start this member with \
@@ -51,7 +52,7 @@ pub struct Layout {
 }
 
 impl Layout {
-    fn member(&self) -> PathBuf {
+    pub(super) fn member(&self) -> PathBuf {
         self.data_dir.join("member")
     }
 
@@ -61,6 +62,10 @@ impl Layout {
 
     fn scratch(&self) -> PathBuf {
         self.data_dir.join("member.converting")
+    }
+
+    fn discarded(&self) -> PathBuf {
+        self.data_dir.join("member.discarded")
     }
 
     /// The place of the old data after a takeover.
@@ -187,20 +192,21 @@ impl Layout {
 
     /// Deletes the work of all attempts. Returns whether there was any.
     pub fn clear_work(&self) -> bool {
+        drop(remove(&self.discarded()));
         !matches!(fs::remove_dir_all(self.scratch()), Err(error) if error.kind() == ErrorKind::NotFound)
     }
 
-    /// Deletes the conversion of an earlier attempt.
+    /// Deletes the conversion of an attempt that has failed.
     ///
     /// # Errors
-    /// The conversion cannot be moved.
-    pub fn discard(&self, work: &Path) -> Result<()> {
+    /// The conversion cannot be moved or removed.
+    pub fn discard(&self) -> Result<()> {
+        remove(&self.discarded())?;
         if self.side().join(PREPARED).exists() {
-            let discarded = work.join("discarded");
-            rename(&self.side(), &discarded)?;
-            fs::remove_dir_all(&discarded).map_err(failed("remove", &discarded))?;
+            // After a crash, half a conversion must not pass for a whole one.
+            rename(&self.side(), &self.discarded())?;
         }
-        Ok(())
+        remove(&self.discarded())
     }
 
     /// Makes the converted directory `new` durable, and keeps all programs from starting on it.
@@ -264,6 +270,9 @@ impl Layout {
             open().map_err(failed("complete", &member))?;
         }
         self.clear_work();
+        if let Err(error) = self.remove_older_copies(record.attempt) {
+            tracing::warn!(%error, "cannot remove an older copy of the data");
+        }
         rename(&member.join(PREPARED), &member.join(FINISHED))
     }
 }
@@ -275,7 +284,7 @@ fn replace_log(member: &Path, wal_dir: &Path, record: &Record) -> io::Result<()>
     if restored.exists() && fs::canonicalize(&restored)? == fs::canonicalize(wal_dir)? {
         return Ok(());
     }
-    let aside = wal_dir.join(format!("{PREVIOUS}-{:016x}", record.attempt));
+    let aside = wal_dir.join(old_log_name(record.attempt));
     if !aside.exists() {
         let part = aside.with_extension("part");
         durable::create_dirs(&std::path::absolute(&part)?, 0o700)?;
@@ -420,7 +429,7 @@ mod tests {
                 layout.swap().unwrap();
             }
             assert_eq!(layout.check().is_err(), has_swapped);
-            layout.discard(&layout.begin_work(8).unwrap()).unwrap();
+            layout.discard().unwrap();
             assert_eq!(layout.side().exists(), has_swapped);
         }
     }

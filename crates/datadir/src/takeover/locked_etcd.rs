@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use api::{ClusterId, MemberId};
 
-use super::{digest, entry_file};
+use super::{EtcdFacts, digest, entry_file};
 use crate::error::{Error, Result};
 use crate::etcd_dir::EtcdDir;
 use crate::from_etcd::replay;
@@ -105,7 +105,7 @@ impl LockedEtcd {
     }
 
     /// Creates `member` in `data_dir` from this member's database and the source's entries, with the old ids. Returns
-    /// hashes of the state by name. `incarnation` is that of a [`Founder`].
+    /// hashes of the state by name, and the facts that the caller must check. `incarnation` is that of a [`Founder`].
     ///
     /// # Errors
     /// A file is damaged, the source lacks an entry or changes the members, the result of an entry depends on the
@@ -116,11 +116,13 @@ impl LockedEtcd {
         attempt: u64,
         incarnation: u64,
         data_dir: &Path,
-    ) -> Result<BTreeMap<String, u64>> {
+    ) -> Result<(BTreeMap<String, u64>, EtcdFacts)> {
         let founder = Founder::new(self.identity(), Origin::founded(self.members()), incarnation);
         self.0.continue_with(&source.entries, source.end.1, source.term)?;
         let mut hashes = BTreeMap::new();
+        let mut facts = EtcdFacts::default();
         let mut inspect = |reader: &mvcc::Reader, backend: &dyn backend::Backend, v2: &v2::Replay| {
+            facts = EtcdFacts::of_state(backend, v2)?;
             digest::of(reader, backend, v2).map(|found| hashes = found)
         };
         // With the attempt in the first hash, the members of two attempts refuse each other.
@@ -128,6 +130,6 @@ impl LockedEtcd {
             replay(&self.0, &founder, state, &mut |_, _| {}, attempt, &mut inspect).await
         };
         founder.place(data_dir, None, write).await?;
-        Ok(hashes)
+        Ok((hashes, facts))
     }
 }

@@ -81,7 +81,11 @@ pub(super) fn disk(_: &ClusterFacts, member: &SurveyedMember) -> Found {
         (Warning, format!("the disk has {} free, and should have {} more", size(free), size(missing)))
     } else if let Some(path) = &member.facts.previous_data {
         let text = format!("{path} has etcd's data from before the takeover, with all secrets of that time");
-        return found(Advice, text, "Nothing uses it. Protect it like a backup, or move it to your backups.");
+        return found(
+            Advice,
+            text,
+            "The next defragmentation removes it. To keep it, move it to your backups.",
+        );
     } else {
         return FINE;
     };

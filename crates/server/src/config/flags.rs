@@ -415,7 +415,7 @@ pub(crate) const TAKEOVER_VARIABLES: [&str; 3] =
     ["ETCD_TAKEOVER_FROM", "ETCD_TAKEOVER_DELAY", "ETCD_TAKEOVER_TO"];
 
 /// Returns the name of a flag's environment variable.
-fn variable_name(flag: &str) -> String {
+pub(crate) fn variable_name(flag: &str) -> String {
     format!("ETCD_{}", flag.to_uppercase().replace('-', "_"))
 }
 

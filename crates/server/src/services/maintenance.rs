@@ -11,10 +11,11 @@ use api::etcdserverpb::{
 use api::status;
 use backend::{Backend, Table};
 use bytes::Bytes;
+use datadir::takeover::Layout;
 use state::{Command, Output};
 
 use super::caller::Caller;
-use super::{GrpcServer, decode, encode, health, kv};
+use super::{GrpcServer, ReadScope, decode, encode, health, kv};
 use crate::cluster::downgrade;
 use crate::cluster::peer_client;
 use crate::config::flags::ETCD_VERSION;
@@ -111,6 +112,7 @@ pub(super) async fn defragment(server: &Arc<GrpcServer>, _: &Caller, raw: &Bytes
     let member = Arc::clone(&server.member);
     // A call that waits for its turn must not occupy a thread.
     let rewriting = Arc::clone(&member.disk.rewriting).lock_owned().await;
+    Box::pin(remove_old_copies(server)).await;
     let work = blocking(server.member.host, move || rewrite::tables(&member, rewriting));
     let work = server.member.clock.time(&server.member.counters.times.defrags, work);
     let done = if server.config.stop_grpc_service_on_defrag {
@@ -126,6 +128,27 @@ pub(super) async fn defragment(server: &Arc<GrpcServer>, _: &Caller, raw: &Bytes
     }
     tracing::info!("finished defragment");
     encode::frame(&DefragmentResponse { header: None })
+}
+
+/// As in etcd, a deleted and compacted secret must be in no database after a defragmentation.
+async fn remove_old_copies(server: &GrpcServer) {
+    let layout = Layout { data_dir: server.config.data_dir.clone(), wal_dir: server.config.wal_dir.clone() };
+    // This member may have to follow a rollback with its conversion, unless a quorum serves as etcd-rs.
+    let has_failed_rollback = layout.prepared().is_some() && server.read(ReadScope::Cluster).await.is_ok();
+    let remove = move || {
+        layout.clear_work();
+        if has_failed_rollback {
+            layout.discard()?;
+        }
+        layout.remove_old_copies()
+    };
+    match blocking(server.member.host, remove).await {
+        Ok(Ok(paths)) if !paths.is_empty() => {
+            tracing::warn!(?paths, "removed the superseded copies of the data")
+        }
+        Ok(Err(error)) => tracing::warn!(%error, "cannot remove a superseded copy of the data"),
+        Ok(Ok(_)) | Err(_) => {}
+    }
 }
 
 /// Returns the CRC-32C of all records in all tables except the one with the applied position.

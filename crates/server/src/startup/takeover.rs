@@ -6,6 +6,7 @@
 mod child;
 mod conversion;
 mod etcd;
+mod names;
 mod obstacles;
 mod parent;
 mod peers;
@@ -14,8 +15,10 @@ mod protocol;
 mod settings;
 mod start;
 pub(crate) mod status;
+mod trial;
 
-pub use self::etcd::Etcd;
+pub use self::etcd::{Etcd, EtcdRelease};
 pub use self::obstacles::data_bytes;
-pub use self::parent::NEEDS_OPERATOR;
+pub use self::parent::HELD_BACK;
 pub(super) use self::start::run;
+pub use self::trial::TRIAL_DIR;

@@ -58,6 +58,9 @@ pub(super) struct MemberFacts {
     pub(super) own: MemberRecord,
     pub(super) members: Vec<MemberRecord>,
     pub(super) has_v2_keys: bool,
+    /// Whether etcd lists its members without a token, although it has authentication.
+    #[serde(default)]
+    pub(super) has_open_member_list: bool,
     /// The estimated pause of writes.
     pub(super) pause_seconds: u64,
 }

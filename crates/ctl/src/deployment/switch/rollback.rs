@@ -91,13 +91,13 @@ pub(super) fn examine(unit: &Unit, process: Option<&MemberProcess>, data_dir: &P
             let text = format!("etcd-rs converts the data, but rejects the settings: {error}");
             report.add(Problem, "flags", text, "Change or remove that setting until the rollback has ended.");
         }
-        warn_of_losses(&next, data_dir, report);
+        warn_of_losses(&etcd, &next, data_dir, report);
     }
 }
 
-/// The sizes are estimates, so they must not block a rollback.
-fn warn_of_losses(command: &UnitCommand, data_dir: &Path, report: &mut Report) {
-    if report.member.has_v2_keys {
+/// The sizes are estimates, so they must not block a rollback. The members check the real size.
+fn warn_of_losses(etcd: &Etcd, command: &UnitCommand, data_dir: &Path, report: &mut Report) {
+    if report.member.has_v2_keys && !etcd.release.has_v2_store() {
         let text = "the keys of the v2 API will become v3 keys under __etcd_v2/";
         report.add(Advice, "v2", text, "Clients of that API lose them.");
     }
@@ -108,8 +108,11 @@ fn warn_of_losses(command: &UnitCommand, data_dir: &Path, report: &mut Report) {
     if let Some(quota) =
         quota.map(|it| if it == 0 { DEFAULT_QUOTA_BYTES } else { it }).filter(|it| bytes > *it)
     {
-        let text =
-            format!("etcd may need {}, and rejects writes above its quota of {}", si(bytes), si(quota));
+        let text = format!(
+            "etcd may need {}, and the members do not roll back above its quota of {}",
+            si(bytes),
+            si(quota)
+        );
         report.add(Advice, "quota", text, "Raise --quota-backend-bytes, or compact the history.");
     }
     // The snapshot, and the restored copy.

@@ -1,6 +1,7 @@
 //! The steps of a switch, which run as root on a member's host. The unit's command may have secrets, so it stays there.
 
 use std::process::Command;
+use std::time::{Duration, Instant};
 
 use datadir::takeover::{Layout, Store};
 use serde::{Deserialize, Serialize};
@@ -16,6 +17,7 @@ use crate::flags::Parsed;
 
 /// With this drop-in, an unfinished switch of 0.1.6 keeps the unit from starting.
 const BLOCK_DROP_IN: &str = "zz-etcd-rs-block.conf";
+const REMOVAL_MAX: Duration = Duration::from_secs(20);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Step {
@@ -98,6 +100,9 @@ pub(super) async fn run(step: &str, unit: Option<&str>, target: Store, parsed: &
             if !state.has_etcd_data || state.is_converting {
                 return Err(Failure::error("the member has begun to convert its data meanwhile"));
             }
+            if state.serving().is_some() && state.rolls_back {
+                wait_for_removal(&unit).await;
+            }
             if let Some(text) = unit.kept_flags() {
                 unit.write(FLAGS_DROP_IN, &text)?;
                 say(format!(
@@ -111,6 +116,16 @@ pub(super) async fn run(step: &str, unit: Option<&str>, target: Store, parsed: &
             let state = Box::pin(state(&unit, (step == Step::Examine).then_some(target), parsed)).await?;
             say(serde_json::to_string(&state).map_err(Failure::error)?)
         }
+    }
+}
+
+/// Gives the parent of etcd the time to remove the data of etcd-rs. Nothing would do that after the release.
+async fn wait_for_removal(unit: &Unit) {
+    let Some(process) = unit.member_process() else { return };
+    let layout = Layout { data_dir: process.in_root(process.data_dir()), wal_dir: None };
+    let deadline = Instant::now() + REMOVAL_MAX;
+    while layout.has_previous() && Instant::now() < deadline {
+        tokio::time::sleep(Duration::from_millis(100)).await;
     }
 }
 
@@ -195,7 +210,7 @@ async fn state(unit: &Unit, target: Option<Store>, parsed: &Parsed) -> Outcome<U
         rolls_back: command.takeover_target() == Some(Store::Etcd) || main.is_some_and(|it| it.rolls_back),
         has_etcd_data,
         is_converting: is_parent && Layout { data_dir, wal_dir: None }.has_unswapped_work(),
-        is_held_back: server::takeover::NEEDS_OPERATOR.iter().any(|text| last.contains(text)),
+        is_held_back: last.contains(server::takeover::HELD_BACK),
         log,
     })
 }
@@ -206,6 +221,10 @@ fn takeover_log(unit: &Unit) -> Vec<String> {
     let output =
         Command::new("journalctl").args([&run, "--lines=2000", "--output=cat", "--no-pager"]).output();
     let text = output.map(|output| String::from_utf8_lossy(&output.stdout).into_owned()).unwrap_or_default();
-    let last = |words| text.lines().rfind(|line| line.contains(words)).map(log_line::readable);
-    ["the attempt has", "the takeover"].into_iter().filter_map(last).collect()
+    let last = |words: &[&str]| text.lines().rfind(|line| words.iter().any(|word| line.contains(word)));
+    [last(&["the attempt has"]), last(&["the takeover", "the rollback"])]
+        .into_iter()
+        .flatten()
+        .map(log_line::readable)
+        .collect()
 }

@@ -1,5 +1,9 @@
 //! Members take over from a real etcd that runs as their child, and roll back to it.
 
+mod checks;
+mod parent;
+mod rollback;
+
 use std::fs;
 use std::os::unix::net::UnixDatagram;
 use std::os::unix::process::ExitStatusExt as _;
@@ -13,11 +17,13 @@ use e2e::{
     Http, Member, Session, Target, eventually, free_port, programs, put, range, real_etcd, real_is_before,
     real_utl, run_alone,
 };
+use serde_json::json;
 
 use crate::history::{admin, seen, write_with_users};
 use crate::{e2e, save, succeeded};
 
 const TO_ETCD: &str = "ETCD_TAKEOVER_TO=etcd";
+const TO_ETCD_RS: &str = "ETCD_TAKEOVER_TO=etcd-rs";
 
 /// Selects our binary with the variables of the image for the next start. Later variables replace earlier ones.
 fn set_image(member: &mut Member, variables: &[&str]) {
@@ -71,6 +77,30 @@ fn log(member: &Member) -> String {
 
 async fn logs(member: &Member, text: &str) {
     eventually(text, async || log(member).contains(text).then_some(())).await;
+}
+
+/// A stopped member whose etcd has served.
+async fn sole_member(flags: &[&str]) -> Member {
+    let mut member = cluster(1, 1, "http").remove(0).0;
+    member.add_flags(flags.iter().map(|flag| (*flag).to_owned()));
+    member.launch().await;
+    member.put("k", "v").await;
+    member.stop("TERM").await;
+    member
+}
+
+/// Starts a stopped sole member with the image, and waits until it serves as `target`.
+async fn start_as(target: Target, member: &mut Member, variables: &[&str]) {
+    set_image(member, variables);
+    member.begin().await;
+    serve_as(target, std::slice::from_ref(member)).await;
+}
+
+/// The files in the data directory and the log directory of a member that are copies of its data.
+fn copies(member: &Member) -> Vec<String> {
+    let mut find = Command::new("find");
+    find.arg(member.scratch()).args(["-name", "previous*", "-o", "-name", "member.*", "-type", "d"]);
+    String::from_utf8(find.output().unwrap().stdout).unwrap().lines().map(str::to_owned).collect()
 }
 
 async fn ids(member: &Member) -> (u64, u64) {
@@ -173,16 +203,16 @@ async fn sole_member_there_and_back() {
     let socket = member.scratch().join("notify");
     let systemd = UnixDatagram::bind(&socket).unwrap();
     systemd.set_nonblocking(true).unwrap();
-    replace(&mut member, &["ETCD_TAKEOVER_DELAY=1h", &format!("NOTIFY_SOCKET={}", socket.display())]).await;
+    let notify = format!("NOTIFY_SOCKET={}", socket.display());
+    replace(&mut member, &["ETCD_TAKEOVER_DELAY=1h", TO_ETCD_RS, &notify]).await;
     eventually("READY=1", async || systemd.recv(&mut [0; 16]).ok()).await;
     logs(&member, "all members are ready").await;
     assert_eq!(store(&member).await, Some(Target::Real), "the delay has not ended");
     assert_eq!(member.stop("TERM").await.unwrap().signal(), Some(15), "as etcd ends");
 
     for round in 0..2 {
-        set_image(&mut member, &[]);
-        member.begin().await;
-        serve_as(Target::Binary, std::slice::from_ref(&member)).await;
+        start_as(Target::Binary, &mut member, &[TO_ETCD_RS]).await;
+        assert_eq!(copies(&member).len(), 2, "one of the database, and one of the log");
         if round == 0 {
             assert_eq!((seen(&admin(&member).await).await, ids(&member).await), (expected.clone(), old_ids));
             assert!(member.data_dir().join("member/previous/snap/db").exists());
@@ -193,6 +223,10 @@ async fn sole_member_there_and_back() {
                 String::from_utf8_lossy(&checked.output().unwrap().stdout)
                     .contains("member/previous has etcd's")
             );
+        } else {
+            // Regression: deleted secrets stayed in the copies for ever.
+            admin(&member).await.maintenance().defragment(pb::DefragmentRequest {}).await.unwrap();
+            assert_eq!(copies(&member), [""; 0]);
         }
         let mut maintenance = admin(&member).await.maintenance();
         for alarm in maintenance.alarm(pb::AlarmRequest::default()).await.unwrap().into_inner().alarms {
@@ -205,13 +239,19 @@ async fn sole_member_there_and_back() {
         admin(&member).await.kv().put(put("round", &round.to_string())).await.unwrap();
         let expected = seen(&admin(&member).await).await;
         replace(&mut member, &[TO_ETCD]).await;
-        serve_as(Target::Real, std::slice::from_ref(&member)).await;
+        let completions = |member: &Member| log(member).matches("the rollback is complete").count();
+        eventually("the rollback", async || (completions(&member) > 2 * round).then_some(())).await;
+        assert_eq!(copies(&member), [""; 0]);
+        // Regression: without the variable, a second takeover began.
+        replace(&mut member, &["ETCD_TAKEOVER_DELAY=0s"]).await;
+        eventually("the refusal", async || (completions(&member) > 2 * round + 1).then_some(())).await;
+        assert_eq!(store(&member).await, Some(Target::Real));
         restart_as(Target::Real, &mut member).await;
         assert_eq!(seen(&admin(&member).await).await, expected);
         member.authenticate("ann", "secret").await.unwrap();
         member.stop("TERM").await;
     }
-    assert!(!log(&member).contains("\"fatal\""));
+    assert!(!log(&member).contains("\"fatal\"") && !log(&member).contains("held back"));
 }
 
 /// With peer certificates, a writer, and the v2 API if etcd has it.
@@ -265,7 +305,7 @@ async fn three_members_there_and_back() {
     members[0].serves().await;
     let mut acknowledged = writing(&mut members, async |members| {
         replace(&mut members[1], &[]).await;
-        logs(&members[1], &format!("not known to be ready: {:x}.", old_ids.1)).await;
+        logs(&members[1], &format!("not known to be ready: m2 ({:x}).", old_ids.1)).await;
         restart_as(Target::Real, &mut members[0]).await;
         replace(&mut members[0], &[]).await;
         replace(&mut members[2], &[]).await;
@@ -286,6 +326,9 @@ async fn three_members_there_and_back() {
     acknowledged.extend(writing(&mut members, rollback).await);
     restart_as(Target::Real, &mut members[2]).await;
     have_all(&members, &acknowledged).await;
+    if has_v2 {
+        assert!(Http::send(&members[2], "GET", "/v2/keys/old", &[], "").await.body().await.contains("kept"));
+    }
     assert_eq!(members[2].get("held").await.unwrap().lease, 7);
     let users = Session::anonymous(&members[2]).auth().user_list(pb::AuthUserListRequest {}).await;
     assert_eq!(users.unwrap().into_inner().users, ["ann"]);
@@ -377,16 +420,28 @@ fn diverged_members_keep_etcd_and_a_swap_without_a_majority_is_undone() {
         logs(&members[1], "an attempt has failed").await;
         serve_as(Target::Real, &members).await;
 
-        let prepared =
-            members.iter().position(|member| member.data_dir().join("member.takeover").exists()).unwrap();
-        let member = &mut members[prepared];
+        // Regression: a failed attempt left its conversion.
+        let have_no_copies = |members: &[Member]| members.iter().all(|member| copies(member).is_empty());
+        eventually("the removal", async || have_no_copies(&members).then_some(())).await;
+
+        let (cluster_id, member_id) = ids(&members[0]).await;
+        let listed = members[0].cluster().member_list(pb::MemberListRequest::default()).await.unwrap();
+        let listed = listed.into_inner().members.into_iter();
+        let listed: Vec<_> =
+            listed.map(|member| json!({ "id": member.id, "peerURLs": member.peer_ur_ls })).collect();
+        let record = json!({
+            "attempt": 7, "target": "etcd-rs", "member_id": member_id, "cluster_id": cluster_id,
+            "new_cluster_id": cluster_id, "log_end": [1, 1], "members": listed,
+        });
+        let member = &mut members[0];
         member.stop("TERM").await;
-        for (from, to) in [("member", "old"), ("member.takeover", "member"), ("old", "member.takeover")] {
-            rename(member, from, to);
-        }
+        rename(member, "member", "member.takeover");
+        fs::create_dir(member.data_dir().join("member")).unwrap();
+        fs::write(member.data_dir().join("member/PREPARED"), record.to_string()).unwrap();
         member.begin().await;
         logs(member, "the attempt has found no majority").await;
         serve_as(Target::Real, &members).await;
+        eventually("the removal", async || have_no_copies(&members).then_some(())).await;
     });
 }
 
@@ -448,6 +503,7 @@ fn an_obstacle_leaves_the_old_program_serving_and_is_logged() {
             ("ETCD_TAKEOVER_DELAY=10", "ETCD_TAKEOVER_DELAY is invalid"),
             (&format!("ETCD_TAKEOVER_FROM={}", alone.display()), "a rollback needs the etcdutl"),
             ("ETCD_DISK_RESERVE_BYTES=1000000000000000", "Free some space"),
+            ("ETCD_AUDIT_LOG=/dev/null/audit", "etcd-rs could not start"),
             ("ETCD_MEMORY_LIMIT_BYTES=much", "etcd-rs rejects the settings"),
         ] {
             replace(&mut member, &[variable]).await;

@@ -5,7 +5,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use e2e::random::Source;
-use e2e::{Http, Member, Settings, Target, eventually, run_alone};
+use e2e::{Http, Member, Session, Settings, Target, eventually, run_alone};
 use serde_json::Value;
 
 use crate::migrate::{in_log, overwrite};
@@ -18,7 +18,7 @@ const V2_WITH_SNAPSHOTS: &[&str] = &["--enable-v2=true", "--snapshot-count=100"]
 const ROOT: &str = "Authorization: Basic cm9vdDpy";
 
 /// Returns the index in the headers, and the body.
-async fn ask(member: &Member, method: &str, path: &str, body: &str) -> (i64, Value) {
+pub(crate) async fn ask(member: &Member, method: &str, path: &str, body: &str) -> (i64, Value) {
     let kind = match path.starts_with("/auth") {
         true => "Content-Type: application/json",
         false => "Content-Type: application/x-www-form-urlencoded",
@@ -30,7 +30,7 @@ async fn ask(member: &Member, method: &str, path: &str, body: &str) -> (i64, Val
 }
 
 /// Changes nodes at random, also with conditions on indexes.
-async fn write(member: &Member, random: &mut Source) {
+pub(crate) async fn write(member: &Member, random: &mut Source) {
     let mut index = 0;
     for number in 0..150 {
         let mut pick =
@@ -54,7 +54,7 @@ async fn write(member: &Member, random: &mut Source) {
 }
 
 /// All nodes, users and roles.
-async fn state(member: &Member) -> Vec<Value> {
+pub(crate) async fn state(member: &Member) -> Vec<Value> {
     let mut found = Vec::new();
     for path in ["/keys/?recursive=true&sorted=true", "/keys/_h?recursive=true&sorted=true", "/auth/users"] {
         let mut answer = ask(member, "GET", path, "").await.1;
@@ -109,6 +109,8 @@ fn keys_and_users_of_the_v2_api_are_migrated_and_restored_with_their_indexes() {
         ] {
             ask(&etcd, "PUT", path, body).await;
         }
+        // A migration refuses users that only the v2 API has.
+        Session::anonymous(&etcd).enable("r").await;
         write(&etcd, &mut random).await;
         let (index, _) = ask(&etcd, "PUT", "/keys/last", "value=1").await;
         let expected = state(&etcd).await;
@@ -139,8 +141,6 @@ fn keys_and_users_of_the_v2_api_are_migrated_and_restored_with_their_indexes() {
         let event: Value = serde_json::from_str(&line).unwrap();
         assert_eq!(event["node"]["key"], "/next");
         assert!(event["node"]["createdIndex"].as_i64() > Some(index), "{event}");
-        let refused = Http::send(&ours, "GET", "/v2/keys/a", &[], "").await.status;
-        assert_eq!(refused, 200, "guests may read");
         assert_eq!(Http::send(&ours, "GET", "/v2/auth/users", &[], "").await.status, 401);
     });
 }

@@ -26,11 +26,6 @@ for number in 1 2 3; do wait_until is_ready $number; done
 ctl put /service/main/members/a '{"conn_url":"postgres://a"}'
 sees_patroni() { check m1 | grep 'ADVICE .*Patroni'; }
 wait_until sees_patroni
-sees_old_keys() { check m1 | grep 'ADVICE .*an earlier switch'; }
-if sees_old_keys; then exit 1; fi
-ctl put __etcd_v2/left over
-wait_until sees_old_keys
-ctl del __etcd_v2/left
 index() { ctl endpoint status -w fields | grep '"RaftIndex"'; }
 before=$(index)
 [[ $(check m2) == *'MANUAL     [unit]'*'can replace m2, but not by switch-from-etcd'* && $(index) == "$before" ]]
@@ -102,12 +97,12 @@ for number in 8 9; do wait_until is_ready $number; done
 finds m8 'auth-token.*ES512'
 check m9
 
-# The advice on clients that lack a token needs authentication.
+# The advice on clients that lack a token needs authentication, and an etcd that lets them in.
 names_clients() { [[ $(check m9) == *'Patroni up to 4.1.0 and RabbitMQ 4.2'*'use_proxies: true'* ]]; }
 if names_clients; then exit 1; fi
 "$REAL/etcdctl" --endpoints=127.0.0.19:2379 user add root:secret
 "$REAL/etcdctl" --endpoints=127.0.0.19:2379 auth enable
-wait_until names_clients
+if "$REAL/etcdctl" --endpoints=127.0.0.19:2379 member list; then wait_until names_clients; elif names_clients; then exit 1; fi
 kill -KILL "${process[8]}" "${process[9]}"
 
 # etcd's log takes half of this disk. The data directory may be a mount point.

@@ -155,14 +155,18 @@ switch to h1
 has 1 a new
 [ -e hosts/h1/active/app.service ]
 
-# A store at its quota rolls back, but the command does not end green.
+# Regression: a store at its quota rolled back to an etcd that refused all writes.
 switch from h1
 echo Environment=ETCD_QUOTA_BACKEND_BYTES=1 >>$unit
 halt 1
 start 1
 if ctl 1 put a full; then exit 1; fi
-fails 'NOSPACE rejects writes' to h1
+fails 'no room in its quota' to h1
+sed -i /^Environment=ETCD_QUOTA/d $unit
+switch to h1
 runs etcd 1
+ctl 1 put a back
+[ ! -e moved/data/member/previous ]
 halt 1
 
 # This member accepts none of its own certificates. Without --cert, the command could not see whether the member is back.

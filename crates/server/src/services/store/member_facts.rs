@@ -41,11 +41,11 @@ pub(crate) async fn collect(server: &GrpcServer) -> MemberFacts {
     let (disk, memory) = (member.disk.last(), member.memory.last());
     let last_compaction = member.compactions.times.last.load(Ordering::Relaxed);
     let shared = Arc::clone(member);
-    let previous = Layout { data_dir: config.data_dir.clone(), wal_dir: None }.previous();
+    let layout = Layout { data_dir: config.data_dir.clone(), wal_dir: None };
     let counting = member.host.blocking(move || {
         let machine = cgroup::machine_memory(&std::fs::read_to_string(cgroup::MEMINFO).unwrap_or_default());
         let lacks_memory_limit = machine.is_some_and(|bytes| memory.budget.has_all_of(bytes));
-        let previous = previous.exists().then(|| previous.display().to_string());
+        let previous = layout.has_previous().then(|| layout.previous().display().to_string());
         (
             serve::open_files(),
             Some(clients(&shared)),

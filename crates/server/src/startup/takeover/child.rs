@@ -1,22 +1,31 @@
 //! The child process, and the signals of its parent.
 
+use std::ffi::OsStr;
 use std::io;
+use std::os::unix::fs::MetadataExt as _;
 use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{ExitCode, ExitStatus};
 use std::time::Duration;
 
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Resource, Rlimit, Signal, kill_process, setrlimit};
 use tokio::process::Command;
 use tokio::signal::unix::{self, SignalKind};
 
 use crate::config::flags::TAKEOVER_VARIABLES;
 use crate::config::logging;
 
+/// The binary of a child.
+#[derive(Debug)]
+pub(super) enum Binary {
+    Etcd(PathBuf),
+    Own,
+}
+
 /// Runs a binary with the arguments of this process, and receives the signals that end this process.
 #[derive(Debug)]
 pub(super) struct Child {
-    path: PathBuf,
+    binary: Binary,
     survives_kill: bool,
     process: Option<tokio::process::Child>,
     interrupt: unix::Signal,
@@ -29,11 +38,11 @@ pub(super) struct Child {
 
 impl Child {
     /// The child does not run yet.
-    pub(super) fn new(path: PathBuf, survives_kill: bool) -> io::Result<Self> {
+    pub(super) fn new(binary: Binary, survives_kill: bool) -> io::Result<Self> {
         let (interrupt, terminate) =
             (unix::signal(SignalKind::interrupt())?, unix::signal(SignalKind::terminate())?);
         Ok(Self {
-            path,
+            binary,
             survives_kill,
             process: None,
             interrupt,
@@ -52,10 +61,22 @@ impl Child {
         if self.is_running() {
             return Ok(());
         }
-        let mut command = Command::from(with_own_arguments(&self.path, &TAKEOVER_VARIABLES));
+        // Start scripts look for the one process whose command begins with `etcd`, so that of the child is a full path.
+        let (path, name) = match &self.binary {
+            Binary::Etcd(path) => (path.clone(), path.clone()),
+            Binary::Own => {
+                let path = own_binary();
+                // This binary acts by the last part of its name.
+                let own_name = PathBuf::from(std::env::args_os().next().unwrap_or_default());
+                let name = path.with_file_name(own_name.file_name().unwrap_or_default());
+                (path, name)
+            }
+        };
+        let mut command =
+            with_own_arguments(&path, std::path::absolute(name)?.as_os_str(), &TAKEOVER_VARIABLES);
         command.envs(self.notify_socket.iter().map(|socket| ("NOTIFY_SOCKET", socket)));
         end_with_parent(&mut command, if self.survives_kill { Signal::KILL } else { Signal::TERM });
-        self.process = Some(command.spawn()?);
+        self.process = Some(Command::from(command).spawn()?);
         Ok(())
     }
 
@@ -95,6 +116,23 @@ impl Child {
         }
     }
 
+    /// Ends this process as the child has ended, so that a supervisor sees no difference.
+    pub(super) fn exit_like(&self, status: ExitStatus) -> ExitCode {
+        logging::flush();
+        let Some(signal) = status.signal() else {
+            return ExitCode::from(status.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(1));
+        };
+        // Process 1 cannot be ended by its own signal. etcd then reports a requested stop as a success.
+        if std::process::id() != 1 {
+            // A core file of this process would replace that of the child.
+            setrlimit(Resource::Core, Rlimit { current: Some(0), maximum: Some(0) }).ok();
+            drop(signal_hook::low_level::emulate_default_handler(signal));
+        } else if self.is_ending {
+            return ExitCode::SUCCESS;
+        }
+        ExitCode::from(u8::try_from(128 + signal).unwrap_or(1))
+    }
+
     fn send(&self, signal: Signal) {
         let id = self.process.as_ref().and_then(|process| Pid::from_raw(process.id()?.cast_signed()));
         // This fails only if the process has ended.
@@ -102,38 +140,28 @@ impl Child {
     }
 }
 
-/// Ends this process as the child has ended. Process 1 cannot be ended by its own signal.
-pub(super) fn exit_like(status: ExitStatus) -> ExitCode {
-    logging::flush();
-    let Some(signal) = status.signal() else {
-        return ExitCode::from(status.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(1));
-    };
-    if ![Signal::INT, Signal::TERM].iter().any(|it| it.as_raw() == signal) {
-        return ExitCode::from(u8::try_from(128 + signal).unwrap_or(1));
-    }
-    if std::process::id() != 1 {
-        drop(signal_hook::low_level::emulate_default_handler(signal));
-    }
-    ExitCode::SUCCESS
-}
-
-/// The binary of this process. An upgrade may have replaced the file.
-pub(super) fn own_binary() -> PathBuf {
-    std::env::current_exe().ok().filter(|path| path.exists()).unwrap_or_else(|| "/proc/self/exe".into())
+/// The binary of this process. An upgrade may have replaced the file, or removed its mount.
+fn own_binary() -> PathBuf {
+    const RUNNING: &str = "/proc/self/exe";
+    let file = |path: &Path| std::fs::metadata(path).ok().map(|file| (file.dev(), file.ino()));
+    let running = file(Path::new(RUNNING));
+    // The path is preferred, because it gives the process its name in `ps`.
+    let path = std::env::current_exe().ok().filter(|path| running.is_none() || file(path) == running);
+    path.unwrap_or_else(|| RUNNING.into())
 }
 
 /// Starts this binary again in the same process, without the `hidden` variables. Returns only if that fails.
 pub(super) fn restart(hidden: &[&str]) -> ExitCode {
     logging::flush();
-    let error = with_own_arguments(&own_binary(), hidden).exec();
+    let name = std::env::args_os().next().unwrap_or_default();
+    let error = with_own_arguments(&own_binary(), &name, hidden).exec();
     tracing::error!(%error, "cannot start this binary again; restart this member");
     ExitCode::FAILURE
 }
 
-fn with_own_arguments(path: &std::path::Path, hidden: &[&str]) -> std::process::Command {
-    let (mut command, mut args) = (std::process::Command::new(path), std::env::args_os());
-    // This binary acts by its name.
-    command.arg0(args.next().unwrap_or_default()).args(args);
+fn with_own_arguments(path: &Path, name: &OsStr, hidden: &[&str]) -> std::process::Command {
+    let mut command = std::process::Command::new(path);
+    command.arg0(name).args(std::env::args_os().skip(1));
     for name in hidden {
         command.env_remove(name);
     }
@@ -142,7 +170,7 @@ fn with_own_arguments(path: &std::path::Path, hidden: &[&str]) -> std::process::
 
 #[cfg(target_os = "linux")]
 #[expect(unsafe_code, reason = "only the child can ask for a signal at the end of its parent")]
-fn end_with_parent(command: &mut Command, signal: Signal) {
+pub(super) fn end_with_parent(command: &mut std::process::Command, signal: Signal) {
     let parent = rustix::process::getpid();
     let ask = move || {
         rustix::process::set_parent_process_death_signal(Some(signal))?;
@@ -153,7 +181,7 @@ fn end_with_parent(command: &mut Command, signal: Signal) {
 }
 
 #[cfg(not(target_os = "linux"))]
-fn end_with_parent(_: &mut Command, _: Signal) {}
+pub(super) fn end_with_parent(_: &mut std::process::Command, _: Signal) {}
 
 /// systemd accepts `READY=1` only from the main process. Returns the name of a socket that passes it on.
 fn relay_readiness() -> io::Result<Option<String>> {

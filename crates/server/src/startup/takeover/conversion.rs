@@ -5,11 +5,12 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use datadir::takeover::{Layout, LockedEtcd, LockedEtcdRs, Record, SourceLog, Store};
+use datadir::takeover::{Layout, LockedEtcd, LockedEtcdRs, Record, RestoredEtcd, SourceLog, Store};
 use datadir::{MemberRecord, StoppedMember};
 use tokio::runtime::Handle;
 
 use super::etcd;
+use super::obstacles::{self, DataCheck};
 use super::peers::Peers;
 use super::port::Shared;
 use super::protocol::Plan;
@@ -91,43 +92,58 @@ pub(super) struct Conversion {
     /// The record for the new directory, without the new id of the cluster.
     pub(super) record: Record,
     pub(super) restore_tool: PathBuf,
+    pub(super) data_check: DataCheck,
+    /// Whether the etcd of a rollback accepts keys in its v2 store.
+    pub(super) has_v2_store: bool,
+    pub(super) quota: Option<u64>,
     pub(super) peers: Peers,
     pub(super) shared: Shared,
 }
 
-/// A sealed directory.
 #[derive(Debug)]
-pub(super) struct Converted {
-    pub(super) path: PathBuf,
-    pub(super) record: Record,
-    pub(super) digest: Digest,
+pub(super) enum Converted {
+    /// A sealed directory.
+    Sealed { path: PathBuf, record: Record, digest: Digest },
+    /// etcd could not serve the new data. Only a restart of this member removes the obstacle.
+    Unfit(String),
 }
 
 impl Conversion {
     pub(super) fn run(mut self, old: OldData) -> Result<Converted> {
         let (source, new) = (self.work.join("source"), self.work.join("new"));
         backend::size_thread_pools();
-        self.layout.discard(&self.work)?;
+        self.layout.discard()?;
         self.get_source(&old, &source)?;
         let digest = match old {
             OldData::Etcd(data) => {
                 let source = SourceLog { entries: source, end: self.plan.log_end, term: self.plan.term };
                 let incarnation = crate::member::life::random(host::Host::REAL);
-                Handle::current().block_on(data.convert(&source, self.record.attempt, incarnation, &new))?
+                let converting = data.convert(&source, self.record.attempt, incarnation, &new);
+                let (digest, facts) = Handle::current().block_on(converting)?;
+                self.data_check.judge(facts).map_err(Error::DataDir)?;
+                digest
             }
             OldData::EtcdRs(data) => {
                 drop(data);
                 // The copy of the old data would take up space.
                 drop(std::fs::remove_dir_all(self.work.join("member")));
                 self.restore(&source, &new)?;
+                let restored = RestoredEtcd::new(&new);
+                // etcd's tool has checked the hash of the snapshot, so the digest covers only what has changed since.
+                let mut digest = restored.complete(&self.record.members, self.has_v2_store)?;
+                let bytes = restored.database_bytes()?;
+                if let Err(why) = obstacles::room_for_etcd(bytes, self.quota, self.layout.wal_dir.as_deref())
+                {
+                    return Ok(Converted::Unfit(why));
+                }
                 self.record.new_cluster_id = LockedEtcd::open(&new, None)?.identity().cluster_id.get();
-                // etcd's tool has checked the hash of the snapshot.
-                Digest::from([("cluster id".to_owned(), self.record.new_cluster_id)])
+                digest.insert("cluster id".to_owned(), self.record.new_cluster_id);
+                digest
             }
         };
         let path = new.join("member");
         Layout::seal(&path, &self.record)?;
-        Ok(Converted { path, record: self.record, digest })
+        Ok(Converted::Sealed { path, record: self.record, digest })
     }
 
     /// Writes and offers the file that all members convert, or gets it from the source.
@@ -176,7 +192,7 @@ impl Conversion {
             "{} has failed ({}): {}",
             tool.display(),
             output.status,
-            said.lines().last().unwrap_or_default()
+            etcd::cause(&said)
         )))
     }
 }

@@ -3,24 +3,30 @@
 use std::path::{Path, PathBuf};
 
 use datadir::MemberRecord;
-use datadir::takeover::{Layout, Store};
-use resources::MemoryLimits;
+use datadir::takeover::{EtcdFacts, Layout, Store};
+use resources::{MemoryLimits, ThreadBudget};
 
-use super::etcd::Etcd;
-use super::settings;
+use super::etcd::{Etcd, EtcdRelease};
+use super::{settings, trial};
+use crate::audit::AuditFile;
 use crate::config::Config;
 use crate::startup::sole_member::lists_only_others;
+use crate::startup::threads;
+use crate::transport::serve::Capacity;
 
 /// The least memory of a member, as in limits.md. Each key takes less memory here than in etcd.
 const MEMORY_BYTES_MIN: usize = 256 << 20;
+/// etcd allocates two segments of its log in advance.
+const ETCD_WAL_BYTES: u64 = 128_000_000;
 
 /// Checks for obstacles that last until a restart. Returns etcd's tool for a restore.
-pub(super) fn at_start(
+pub(super) async fn at_start(
     config: &Config,
     layout: &Layout,
     etcd: &Etcd,
     target: Store,
 ) -> Result<PathBuf, String> {
+    trial::clear(&layout.data_dir);
     if layout.clear_work() {
         return Err(
             "the last attempt was interrupted by a stop, a crash or a lack of memory. Restart this member to try again"
@@ -35,7 +41,13 @@ pub(super) fn at_start(
     if target == Store::Etcd {
         let checked = etcd.check_flags(&settings::arguments(), settings::named_values);
         let refusal = |flag| format!("etcd rejects {flag}. Change or remove it, and restart this member");
-        return checked.map(|()| restore_tool).map_err(refusal);
+        checked.map_err(refusal)?;
+        return match Box::pin(trial::rejection(etcd, config)).await {
+            Some(cause) => {
+                Err(format!("etcd rejects its settings: {cause}. Change them, and restart this member"))
+            }
+            None => Ok(restore_tool),
+        };
     }
     if let Some(distribution) = distribution(&config.data_dir) {
         return Err(format!(
@@ -46,7 +58,22 @@ pub(super) fn at_start(
         return Err(format!("the memory limit is too low. Raise it to {} MiB", MEMORY_BYTES_MIN >> 20));
     }
     crate::member::authenticator::tokens(config).map_err(|error| format!("{error}. Correct --auth-token"))?;
+    check_start(config).map_err(|error| {
+        format!("etcd-rs could not start: {error}. Correct that, and restart this member")
+    })?;
     Ok(restore_tool)
+}
+
+/// Repeats the steps of a start that need no data, and that etcd does not have.
+fn check_start(config: &Config) -> crate::error::Result<()> {
+    for dir in std::iter::once(&config.data_dir).chain(&config.wal_dir) {
+        datadir::data_dir::check_no_comment(dir)?;
+    }
+    Capacity::of_process()?;
+    AuditFile::open(host::Host::REAL, config)?;
+    let budget = ThreadBudget::of_process_within(config.memory_limit_bytes);
+    threads::try_out(budget)
+        .map_err(crate::error::Error::io("start threads within pids.max, TasksMax and ulimit -u"))
 }
 
 /// The obstacles that can come and go while the child runs.
@@ -75,6 +102,67 @@ pub(super) fn now(
             "the data's disk has {} MB free, but the conversion needs {} MB. Free some space, or compact and defragment etcd",
             free / 1_000_000,
             needed.div_ceil(1_000_000)
+        )),
+        _ => Ok(()),
+    }
+}
+
+/// Applies the checks of etcd's data, while etcd runs and again after the conversion.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct DataCheck {
+    /// Whether authentication would lock out clients of this release, and the operator has not accepted that.
+    protects_old_clients: bool,
+    /// Whether the v2 API may have authentication. The answer takes a replay of the log, so a no is remembered.
+    with_v2: bool,
+    /// The result of the last successful read.
+    facts: EtcdFacts,
+}
+
+impl DataCheck {
+    pub(super) fn new(release: EtcdRelease, is_explicit: bool) -> Self {
+        Self {
+            protects_old_clients: release.lists_members_without_token() && !is_explicit,
+            with_v2: release.has_v2_store(),
+            facts: EtcdFacts::default(),
+        }
+    }
+
+    /// Reads etcd's files. A read can fail while etcd writes them.
+    pub(super) fn now(&mut self, layout: &Layout) -> Result<(), String> {
+        if let Ok(facts) = EtcdFacts::peek(&layout.data_dir, layout.wal_dir.as_deref(), self.with_v2) {
+            self.facts = facts;
+            self.with_v2 &= facts.has_auth || facts.has_only_v2_auth;
+        }
+        self.judge(self.facts)
+    }
+
+    pub(super) fn judge(self, facts: EtcdFacts) -> Result<(), String> {
+        facts.check().map_err(|error| error.to_string())?;
+        if facts.has_auth && self.protects_old_clients {
+            return Err("authentication is enabled, and this etcd lists its members without a token. etcd-rs does not, which \
+                        stops Patroni up to 4.1.0 and RabbitMQ 4.2. Prepare such clients as takeover.md says, and then set \
+                        ETCD_TAKEOVER_TO=etcd-rs on all members"
+                .to_owned());
+        }
+        Ok(())
+    }
+}
+
+/// Checks that etcd can write after a rollback. `bytes` is the size of its restored database.
+pub(super) fn room_for_etcd(bytes: u64, quota: Option<u64>, wal_dir: Option<&Path>) -> Result<(), String> {
+    // etcd needs new pages for each write, before it frees the old ones.
+    if let Some(quota) = quota.filter(|quota| bytes + bytes / 10 >= *quota) {
+        let enough = (bytes + bytes / 2).next_multiple_of(1 << 20);
+        return Err(format!(
+            "the data takes {bytes} bytes in etcd's format, which leaves no room in its quota of {quota}. Restart each \
+             member with --quota-backend-bytes={enough} or more, or after a compaction"
+        ));
+    }
+    match wal_dir.and_then(host::free_disk_bytes) {
+        Some(free) if free < ETCD_WAL_BYTES => Err(format!(
+            "the disk of --wal-dir has {} MB free, but etcd's log needs {} MB. Free some space, and restart this member",
+            free / 1_000_000,
+            ETCD_WAL_BYTES / 1_000_000
         )),
         _ => Ok(()),
     }
@@ -113,6 +201,25 @@ mod tests {
         assert_eq!(distribution(dir.path()), Some("RKE2"));
         assert_eq!(distribution(&dir.path().join("k0s/etcd")), Some("k0s"));
         assert_eq!(distribution(&dir.path().join("k0s/external")), None);
+    }
+
+    #[test]
+    fn the_named_quota_suffices() {
+        let check = |quota| room_for_etcd(41_000_000, quota, None);
+        assert!(check(Some(42_000_000)).unwrap_err().contains("--quota-backend-bytes=61865984 "));
+        assert_eq!([Some(61_865_984), Some(46_000_000), None].map(check), [Ok(()), Ok(()), Ok(())]);
+    }
+
+    #[test]
+    fn authentication_needs_consent_only_if_clients_can_lose_a_call() {
+        let passes = |version, is_explicit, has_auth| {
+            let check = DataCheck::new(EtcdRelease::parse(version).unwrap(), is_explicit);
+            check.judge(EtcdFacts { has_auth, ..EtcdFacts::default() }).is_ok()
+        };
+        assert!(!passes("3.5.16", false, true));
+        assert!(
+            passes("3.5.16", true, true) && passes("3.5.16", false, false) && passes("3.5.28", false, true)
+        );
     }
 
     #[test]

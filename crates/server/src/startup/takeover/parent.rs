@@ -15,10 +15,11 @@ use tokio::time::Instant;
 
 use super::child::{self, Child};
 use super::conversion::{Conversion, Converted, Lock, OldData};
-use super::obstacles;
+use super::names::{self, Names};
+use super::obstacles::{self, DataCheck};
 use super::peers::Peers;
 use super::port::{Event, Ports, Shared};
-use super::protocol::{Action, Plan, Protocol, Wait, list};
+use super::protocol::{Action, Plan, Protocol, Wait};
 use super::status::{Answer, Stage, Status};
 use crate::config::Config;
 use crate::error::{Error, Result};
@@ -27,17 +28,16 @@ use crate::transport::security::Security;
 
 /// How often the log repeats what a member waits for.
 pub(super) const REMINDER: Duration = Duration::from_secs(60);
-pub(super) const HELD_BACK: &str = "the takeover is held back";
-const HAS_FAILED: &str = "an attempt has failed";
-/// After a log line with one of these texts, a member does not go on by itself.
-pub const NEEDS_OPERATOR: [&str; 2] = [HELD_BACK, HAS_FAILED];
+/// After a log line with this text, a member does not go on by itself.
+pub const HELD_BACK: &str = "is held back";
 pub(super) const BY_HAND: &str = "follow \"Roll back to etcd\" in migration.md";
 /// A child lists the members within this time, so shorter changes are not logged.
 const SETTLING: Duration = Duration::from_secs(3);
 const TICK: Duration = Duration::from_millis(100);
 const OBSTACLE_CHECK: Duration = Duration::from_secs(15);
-/// etcd hands over its leadership only after it has waited 7 s for open watches.
-const CALL_PATIENCE: Duration = Duration::from_secs(8);
+/// The members learn of a decision within this time, so a shorter mixture of both programs is not logged.
+const MIXTURE_MAX: Duration = Duration::from_secs(5);
+/// etcd would wait 7 s for open watches, and serve no new call meanwhile. An election takes less time.
 const STOP_PATIENCE: Duration = Duration::from_millis(300);
 /// The time limit of a stage allows for a slow disk.
 const STAGE_MAX: Duration = Duration::from_secs(60);
@@ -57,6 +57,11 @@ pub(super) struct Setup {
     pub(super) record: Option<Record>,
     /// etcd's tool for a restore, or an obstacle that lasts until a restart.
     pub(super) restore_tool: std::result::Result<PathBuf, String>,
+    pub(super) data_check: DataCheck,
+    /// Whether the etcd of a rollback accepts keys in its v2 store.
+    pub(super) has_v2_store: bool,
+    /// Whether a rollback has created the data, and the operator has not asked for another takeover.
+    pub(super) stays_etcd: bool,
 }
 
 /// Why no takeover begins: an obstacle of this member, and what it waits for.
@@ -87,8 +92,12 @@ pub(super) struct Parent {
     child_started: Instant,
     obstacle: Option<String>,
     next_check: Instant,
-    /// A member that serves as the target while this one does not.
-    ahead: Option<u64>,
+    /// A member that serves as the target while this one does not, and since when.
+    ahead: Option<(u64, Instant)>,
+    /// Why the last attempt has failed.
+    failure: String,
+    /// Whether a rollback has created the data, and etcd has not served it in this process yet.
+    awaits_etcd: bool,
     /// When etcd-rs has failed as the child, unless it has been started since.
     failed: Option<Instant>,
     /// The last reason that was logged, and when.
@@ -98,10 +107,12 @@ pub(super) struct Parent {
 impl Parent {
     pub(super) fn new(setup: Setup, mut protocol: Protocol, child: Child) -> Self {
         protocol.set_members(Some(setup.members.iter().map(|member| member.id).collect()));
+        protocol.names = Names::of(&setup.members);
         let (status, record) = (watch::Sender::default(), watch::Sender::new(setup.record.clone()));
         let (sender, events) = mpsc::channel(EVENTS_MAX);
         Self {
             shared: Shared { status: status.subscribe(), events: sender, offered: Arc::default() },
+            awaits_etcd: setup.target == Store::EtcdRs && setup.layout.finished().is_some(),
             setup,
             protocol,
             child,
@@ -119,6 +130,7 @@ impl Parent {
             obstacle: None,
             next_check: Instant::now(),
             ahead: None,
+            failure: String::new(),
             failed: None,
             logged: None,
         }
@@ -147,7 +159,7 @@ impl Parent {
                     Ok(ControlFlow::Break(())) => return self.restart().await,
                     // The directory tells the next start how far this step got.
                     Err(error) => {
-                        tracing::error!(%error, "a step of the takeover has failed");
+                        tracing::error!(%error, "a step of the {} has failed", names::change(self.setup.target));
                         return ExitCode::FAILURE;
                     }
                 }
@@ -156,7 +168,7 @@ impl Parent {
                 tokio::select! {
                     status = self.child.ended() => {
                         if self.setup.target == Store::EtcdRs || self.child.is_ending || status.success() {
-                            return child::exit_like(status);
+                            return self.child.exit_like(status);
                         }
                         self.outlive_child();
                     }
@@ -211,9 +223,10 @@ impl Parent {
             return;
         }
         if Instant::now() >= self.next_check {
-            let Setup { config, layout, members, target, restore_tool, .. } = &self.setup;
-            self.obstacle =
-                restore_tool.clone().and_then(|_| obstacles::now(config, layout, members, *target)).err();
+            let Setup { config, layout, members, target, restore_tool, data_check, .. } = &mut self.setup;
+            let checked = restore_tool.clone().and_then(|_| obstacles::now(config, layout, members, *target));
+            let check_data = |()| if *target == Store::EtcdRs { data_check.now(layout) } else { Ok(()) };
+            self.obstacle = checked.and_then(check_data).err();
             self.next_check = Instant::now() + OBSTACLE_CHECK;
         }
         self.protocol.set_ready(self.obstacle.is_none() && self.work.is_empty() && !self.child.is_ending);
@@ -249,9 +262,9 @@ impl Parent {
             Event::Told(status) => self.protocol.told(&status, now),
             Event::Answered { id, asked, answer } => {
                 self.ahead = if matches!(answer, Answer::New(_)) {
-                    Some(id)
+                    self.ahead.or(Some((id, Instant::now())))
                 } else {
-                    self.ahead.filter(|it| *it != id)
+                    self.ahead.filter(|(ahead, _)| *ahead != id)
                 };
                 self.protocol.answered(id, &asked, &answer, now);
             }
@@ -260,7 +273,15 @@ impl Parent {
                     members.iter().all(|member| !member.is_learner && !member.client_urls.is_empty());
                 self.protocol
                     .set_members(are_voters.then(|| members.iter().map(|member| member.id).collect()));
+                // A restored member has no client URLs until its etcd has committed them with a quorum.
+                let own = self.protocol.status().id;
+                if self.awaits_etcd
+                    && members.iter().any(|member| member.id == own && !member.client_urls.is_empty())
+                {
+                    self.complete_rollback();
+                }
                 if members != self.setup.members {
+                    self.protocol.names = Names::of(&members);
                     (self.setup.members, self.next_check) = (members, Instant::now());
                     self.poll_members();
                 }
@@ -269,10 +290,25 @@ impl Parent {
         }
     }
 
-    /// Breaks if the directory has changed.
+    /// The old image may follow, so this is the last chance to remove the data of etcd-rs.
+    fn complete_rollback(&mut self) {
+        self.awaits_etcd = false;
+        match self.setup.layout.remove_old_copies() {
+            Ok(paths) if paths.is_empty() => {}
+            Ok(paths) => tracing::warn!(?paths, "etcd serves, so the superseded data of etcd-rs was removed"),
+            Err(error) => tracing::warn!(%error, "cannot remove the superseded data of etcd-rs"),
+        }
+        if self.setup.stays_etcd {
+            tracing::warn!(
+                "the rollback is complete; put the old image back, or set ETCD_TAKEOVER_TO=etcd-rs to take over again"
+            );
+        }
+    }
+
+    /// Breaks if the directory has changed. Each stage is logged as a warning, because it changes how the cluster serves.
     async fn act(&mut self, action: Action) -> Result<ControlFlow<()>> {
-        let (attempt, to) =
-            (format!("{:016x}", self.protocol.status().attempt), self.setup.target.to_string());
+        let attempt = format!("{:016x}", self.protocol.status().attempt);
+        let change = names::change(self.setup.target);
         match action {
             Action::Serve(failure) => {
                 if let Some(error) = failure {
@@ -281,20 +317,21 @@ impl Parent {
                         error,
                         "the attempt has failed, and this member serves as before"
                     );
+                    self.failure = error;
                 }
                 self.serve().await?;
             }
             Action::Call => {
-                tracing::info!(attempt, "stopping this member for a roll call");
-                self.child.stop(CALL_PATIENCE).await;
+                tracing::warn!(attempt, "stopping this member for a roll call");
+                self.child.stop(STOP_PATIENCE).await;
                 self.listen();
             }
             Action::Stop => {
-                tracing::info!(attempt, to, "stopping this member for the takeover");
+                tracing::warn!(attempt, "stopping this member for the {change}");
                 self.stop().await;
             }
             Action::Convert(plan) => {
-                tracing::info!(attempt, source = format!("{:x}", plan.source), "converting the data");
+                tracing::warn!(attempt, source = self.protocol.names.one(plan.source), "converting the data");
                 self.convert(plan);
             }
             Action::Swap => {
@@ -315,13 +352,22 @@ impl Parent {
                     .layout
                     .finish(self.record.borrow().as_ref().expect("a swap follows a conversion"))?;
                 let previous = self.setup.layout.previous().display().to_string();
-                tracing::info!(
-                    attempt,
-                    to,
-                    previous,
-                    "the takeover is complete; the old data is kept, with all its secrets"
-                );
+                if self.setup.target == Store::Etcd {
+                    tracing::warn!(attempt, "the members have decided on the rollback, and etcd starts");
+                } else {
+                    tracing::warn!(
+                        attempt,
+                        previous,
+                        "the takeover is complete; etcd's data stays until the next defragmentation"
+                    );
+                }
                 return Ok(ControlFlow::Break(()));
+            }
+            Action::Discard => {
+                self.record.send_replace(None);
+                if let Err(error) = self.setup.layout.discard() {
+                    tracing::warn!(%error, "cannot remove an unused conversion");
+                }
             }
         }
         Ok(ControlFlow::Continue(()))
@@ -348,7 +394,7 @@ impl Parent {
         self.child.stop(STOP_PATIENCE).await;
         self.listen();
         if let Err(error) = self.ports.hold_clients(&self.setup.config, &self.setup.security) {
-            tracing::warn!(%error, "clients are refused during the takeover");
+            tracing::warn!(%error, "clients are refused during the conversion");
         }
         let (layout, target) = (self.setup.layout.clone(), self.setup.target);
         let seconds = obstacles::data_bytes(&layout.data_dir) / SLOW_BYTES_PER_SECOND;
@@ -381,6 +427,9 @@ impl Parent {
             plan,
             record,
             restore_tool: self.setup.restore_tool.clone().unwrap_or_default(),
+            data_check: self.setup.data_check,
+            has_v2_store: self.setup.has_v2_store,
+            quota: self.setup.config.quota_backend_bytes,
             peers: self.peers(),
             shared: self.shared.clone(),
         };
@@ -390,6 +439,11 @@ impl Parent {
     }
 
     fn take(&mut self, done: std::result::Result<Done, tokio::task::JoinError>) {
+        // Otherwise each restart of another member would pause the cluster for an attempt that must fail.
+        if let Ok(Done::Converted(Ok(Converted::Unfit(why)))) = &done {
+            self.setup.restore_tool = Err(why.clone());
+            self.next_check = Instant::now();
+        }
         if self.stage() <= Stage::Serving {
             drop(done);
             self.setup.layout.clear_work();
@@ -406,10 +460,13 @@ impl Parent {
                 self.protocol.read(report.map_err(|error| error.to_string()));
             }
             Ok(Done::Converted(converted)) => {
-                let digest = converted.and_then(|Converted { path, record, digest }| {
-                    self.setup.layout.prepare(&path)?;
-                    self.record.send_replace(Some(record));
-                    Ok(digest)
+                let digest = converted.and_then(|converted| match converted {
+                    Converted::Sealed { path, record, digest } => {
+                        self.setup.layout.prepare(&path)?;
+                        self.record.send_replace(Some(record));
+                        Ok(digest)
+                    }
+                    Converted::Unfit(why) => Err(Error::DataDir(why)),
                 });
                 self.protocol.converted(digest.map_err(|error| error.to_string()));
             }
@@ -421,14 +478,14 @@ impl Parent {
     /// Without its port, this member is silent, and the others give up.
     fn listen(&mut self) {
         if let Err(error) = self.ports.open(&self.setup.config, &self.setup.security, &self.shared) {
-            tracing::warn!(%error, "cannot listen for the other members of the takeover");
+            tracing::warn!(%error, "cannot listen for the other members");
         }
     }
 
     async fn restart(mut self) -> ExitCode {
         // The new program would not see a signal that has arrived meanwhile.
         if let Ok(status) = tokio::time::timeout(Duration::from_millis(1), self.child.ended()).await {
-            return child::exit_like(status);
+            return self.child.exit_like(status);
         }
         self.ports.close().await;
         child::restart(&[])
@@ -441,7 +498,10 @@ impl Parent {
             (Stage::Swapped, _) => {
                 (self.protocol.overdue_votes(now).map(|ids| undecided(&ids, target)), None)
             }
-            (Stage::Serving, Some(id)) => (Some(stranded(id, target)), None),
+            (Stage::Serving, Some((id, since))) if since.elapsed() >= MIXTURE_MAX => {
+                (Some(stranded(&self.protocol.names.one(id), target)), None)
+            }
+            (Stage::Serving, None) if self.setup.stays_etcd => return,
             (Stage::Serving, None) if self.obstacle.is_some() => (self.obstacle.clone(), None),
             (Stage::Serving, None) => (None, self.protocol.wait(now)),
             _ => return,
@@ -456,38 +516,54 @@ impl Parent {
         {
             return;
         }
-        let to = target.to_string();
+        let change = names::change(target);
         match &reason {
-            (Some(reason), _) => tracing::warn!(to, reason, "{HELD_BACK}"),
+            (Some(reason), _) => held_back(target, reason),
             (None, Some(Wait::Delay(due))) => {
                 let in_seconds = due.saturating_sub(now).as_secs();
-                tracing::info!(
-                    to,
-                    in_seconds,
-                    "all members are ready, and the takeover begins after the delay"
-                );
+                tracing::warn!(in_seconds, "all members are ready, and the {change} begins after the delay");
             }
-            (None, Some(wait)) => tracing::info!(to, reason = describe(wait, target), "the takeover waits"),
+            (None, Some(wait @ Wait::Restart)) => held_back(target, &self.describe(wait)),
+            (None, Some(wait)) => tracing::warn!(reason = self.describe(wait), "the {change} waits"),
             (None, None) => {}
         }
         self.logged = Some((reason, Instant::now()));
     }
+
+    fn describe(&self, wait: &Wait) -> String {
+        let names = &self.protocol.names;
+        let text = match wait {
+            Wait::Members => {
+                "all members must be voters that have started, and one must list them".to_owned()
+            }
+            Wait::Ready(ids) => format!(
+                "these members are not known to be ready: {}. Start them with the same binary and variables. If they have those, read their logs and restart them",
+                names.list(ids.iter().copied())
+            ),
+            Wait::Answers(ids) => {
+                format!(
+                    "these members do not answer: {}. Start or remove them",
+                    names.list(ids.iter().copied())
+                )
+            }
+            Wait::Restart if self.failure.is_empty() => {
+                "an attempt has failed. Restart one member".to_owned()
+            }
+            Wait::Restart => {
+                format!("an attempt has failed: {}. Remove the cause, and restart one member", self.failure)
+            }
+            Wait::Delay(_) => "the delay has not ended".to_owned(),
+        };
+        if self.setup.target == Store::Etcd {
+            format!("{text}. If that is impossible, {BY_HAND}")
+        } else {
+            text
+        }
+    }
 }
 
-fn describe(wait: &Wait, target: Store) -> String {
-    let text = match wait {
-        Wait::Members => "all members must be voters that have started, and one must list them".to_owned(),
-        Wait::Ready(ids) => format!(
-            "these members are not known to be ready: {}. Start them with the same binary and variables. If they have those, read their logs and restart them",
-            list(ids.iter().copied())
-        ),
-        Wait::Answers(ids) => {
-            format!("these members do not answer: {}. Start or remove them", list(ids.iter().copied()))
-        }
-        Wait::Restart => format!("{HAS_FAILED}. Remove the cause, and restart one member"),
-        Wait::Delay(_) => "the delay has not ended".to_owned(),
-    };
-    if target == Store::Etcd { format!("{text}. If that is impossible, {BY_HAND}") } else { text }
+pub(super) fn held_back(target: Store, reason: &str) {
+    tracing::warn!(reason, "the {} {HELD_BACK}", names::change(target));
 }
 
 fn undecided(missing: &str, target: Store) -> String {
@@ -498,9 +574,9 @@ fn undecided(missing: &str, target: Store) -> String {
     )
 }
 
-fn stranded(id: u64, target: Store) -> String {
+fn stranded(member: &str, target: Store) -> String {
     format!(
-        "member {id:x} runs {target}. If both still run different programs in a minute, ask each for a linearizable read. \
+        "member {member} runs {target}. If both still run different programs in a minute, ask each for a linearizable read. \
          Keep the members that answer it. Remove the others from that cluster, move their data directories aside, and add \
          them again"
     )

@@ -28,7 +28,7 @@
 //! Before its swap, a member gives up when another one is silent, and runs its child again. After its swap, it waits until a
 //! majority has voted for the attempt, or so many against it that no majority is left. One of both happens once all members
 //! answer. A member that has voted against a successful attempt follows it: no old leader was elected without a majority, so
-//! its log is unchanged.
+//! its log is unchanged. So it keeps its conversion until all members run the old program again, and no new data is left to follow.
 
 #[cfg(test)]
 mod tests;
@@ -36,6 +36,7 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use super::names::Names;
 use super::status::{Answer, Digest, Report, Stage, Status};
 
 /// A greeting lasts this long after the first request. Until then, the others may have an old address of this member.
@@ -60,7 +61,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(5);
 pub(super) enum Action {
     /// Abandon all work, release the lock, stop listening, and run the child. The text tells why an attempt has failed.
     Serve(Option<String>),
-    /// Stop the child so that it hands over its leadership, and listen.
+    /// Stop the child, and listen.
     Call,
     /// Stop the child at once, listen, and lock the old data. Then read the log for [`Protocol::read`].
     Stop,
@@ -72,6 +73,8 @@ pub(super) enum Action {
     Undo,
     /// Record the decision, and start again on the new data.
     Finish,
+    /// Delete the conversion of a failed attempt.
+    Discard,
 }
 
 /// The input of all conversions.
@@ -101,7 +104,7 @@ pub(super) enum Wait {
     Members,
     /// These members are not known to be ready.
     Ready(BTreeSet<u64>),
-    /// The end of the delay, at this time.
+    /// The end of the delay, at this time. Most members wait longer, for their turn.
     Delay(Duration),
     /// These members do not answer.
     Answers(BTreeSet<u64>),
@@ -132,9 +135,12 @@ pub(super) struct Protocol {
     delay: Duration,
     /// The longest time for one stage of an attempt.
     pub(super) stage_max: Duration,
+    pub(super) names: Names,
     /// The members, if they are all started voters.
     members: Option<BTreeSet<u64>>,
     prepared: Option<Prepared>,
+    /// The members that have run the old program since this member's last attempt.
+    returned: BTreeSet<u64>,
     /// Whether the operator has asked for the old program while this member waits for a decision.
     is_recalled: bool,
     /// When the stage has begun. That is after its action, so the time of the action does not count.
@@ -158,8 +164,10 @@ impl Protocol {
             status,
             delay,
             stage_max: Duration::from_secs(60),
+            names: Names::default(),
             members: None,
             prepared,
+            returned: BTreeSet::new(),
             is_recalled: false,
             since: None,
             first_request: None,
@@ -226,9 +234,8 @@ impl Protocol {
             if peer.is_in(self.status.attempt) {
                 self.attempt.heard.insert(peer.id, now);
             } else {
-                self.attempt
-                    .failure
-                    .get_or_insert_with(|| format!("member {:x} has given up; see its log", peer.id));
+                let why = format!("member {} has given up; see its log", self.names.one(peer.id));
+                self.attempt.failure.get_or_insert(why);
             }
         }
     }
@@ -250,6 +257,10 @@ impl Protocol {
             }
             Answer::Old => {
                 self.answered.insert(id, now);
+                // An earlier request may have reached the old program before it has stopped for the attempt.
+                if asked.attempt == attempt && asked.stage <= Stage::Serving {
+                    self.returned.insert(id);
+                }
                 if is_after_swap {
                     self.attempt.votes.insert(id, false);
                 }
@@ -347,13 +358,17 @@ impl Protocol {
                 Some(Action::Stop)
             }
             Stage::Greeting => self.has_greeted(since, now).then(|| self.serve(None)),
+            Stage::Serving if self.prepared.is_some() && self.have_all_returned() => {
+                self.prepared = None;
+                Some(Action::Discard)
+            }
             Stage::Serving => self.call(now, random),
             Stage::Following => self.follow(),
             Stage::Calling if self.others().all(|id| self.attempt.heard.contains_key(&id)) => {
                 Some(self.stop())
             }
             Stage::Calling => (now >= since + ROLL_CALL).then(|| {
-                let absent = list(self.others().filter(|id| !self.attempt.heard.contains_key(id)));
+                let absent = self.names.list(self.others().filter(|id| !self.attempt.heard.contains_key(id)));
                 self.serve(Some(format!("these members have not answered the roll call: {absent}")))
             }),
             Stage::Present if self.attempt.furthest >= Stage::Stopping => Some(self.stop()),
@@ -373,8 +388,8 @@ impl Protocol {
             return Some(Wait::Restart);
         }
         let earlier = members.range(..self.status.id).map(|_| CALL_GAP).sum();
-        let due = self.ready_since.unwrap_or(now).saturating_add(self.delay).saturating_add(earlier);
-        if now < due {
+        let due = self.ready_since.unwrap_or(now).saturating_add(self.delay);
+        if now < due.saturating_add(earlier) {
             return Some(Wait::Delay(due));
         }
         let is_up = |id: &u64| self.answered.get(id).is_some_and(|time| now < *time + ANSWER_AGE_MAX);
@@ -385,8 +400,13 @@ impl Protocol {
 
     /// The members whose votes are unknown, if this member has waited long for them.
     pub(super) fn overdue_votes(&self, now: Duration) -> Option<String> {
-        let missing = || list(self.others().filter(|id| !self.attempt.votes.contains_key(id)));
+        let missing = || self.names.list(self.others().filter(|id| !self.attempt.votes.contains_key(id)));
         (now >= self.since? + SILENCE_MAX).then(missing)
+    }
+
+    fn have_all_returned(&self) -> bool {
+        let has_returned = |id: &u64| *id == self.status.id || self.returned.contains(id);
+        self.members.as_ref().is_some_and(|members| members.iter().all(has_returned))
     }
 
     fn has_greeted(&self, since: Duration, now: Duration) -> bool {
@@ -415,6 +435,7 @@ impl Protocol {
 
     fn join(&mut self, attempt: u64, caller: u64, stage: Stage) {
         self.joined.insert(attempt);
+        self.returned.clear();
         (self.status.attempt, self.status.members) = (attempt, self.members.clone().unwrap_or_default());
         self.attempt = Attempt { caller, ..Attempt::default() };
         self.enter(stage);
@@ -436,7 +457,7 @@ impl Protocol {
             return Ok(Some(Action::Swap));
         }
         if stage == Stage::Converted {
-            compare(self.status.id, &attempt.digests)?;
+            compare(self.status.id, &attempt.digests, &self.names)?;
         }
         if let Some(why) = &attempt.failure {
             return Err(why.clone());
@@ -445,14 +466,14 @@ impl Protocol {
             return Ok(Some(Action::Swap));
         }
         if stage == Stage::Stopped && attempt.reports.len() == count {
-            let plan = plan(&self.status.members, &attempt.reports)?;
+            let plan = plan(&self.status.members, &attempt.reports, &self.names)?;
             // All members have their old data, so no earlier attempt has succeeded.
             self.prepared = None;
             self.enter(Stage::Converting);
             return Ok(Some(Action::Convert(plan)));
         }
         match self.others().find(|id| self.is_silent(*id, since, now)) {
-            Some(id) => Err(format!("member {id:x} does not answer")),
+            Some(id) => Err(format!("member {} does not answer", self.names.one(id))),
             None if now >= since + self.stage_max => {
                 Err(format!("a step has taken more than {} seconds", self.stage_max.as_secs()))
             }
@@ -513,16 +534,17 @@ impl Protocol {
 }
 
 /// Chooses the source, as an election would.
-fn plan(members: &BTreeSet<u64>, reports: &BTreeMap<u64, Report>) -> Result<Plan, String> {
+fn plan(members: &BTreeSet<u64>, reports: &BTreeMap<u64, Report>, names: &Names) -> Result<Plan, String> {
     let mut life = BTreeMap::new();
     let mut plan = Plan { source: 0, log_end: (0, 0), term: 0, base: u64::MAX };
     for (&id, report) in reports {
         if report.members != *members {
-            return Err(format!("the log of member {id:x} has other voters than the roll call"));
+            return Err(format!("the log of member {} has other voters than the roll call", names.one(id)));
         }
         if report.life.iter().any(|(key, value)| life.entry(key).or_insert(value) != &value) {
             return Err(format!(
-                "member {id:x} has data from another life of the cluster, as before a restore"
+                "member {} has data from another life of the cluster, as before a restore",
+                names.one(id)
             ));
         }
         if report.log_end >= plan.log_end {
@@ -533,18 +555,15 @@ fn plan(members: &BTreeSet<u64>, reports: &BTreeMap<u64, Report>) -> Result<Plan
     Ok(plan)
 }
 
-fn compare(own: u64, digests: &BTreeMap<u64, Digest>) -> Result<(), String> {
+fn compare(own: u64, digests: &BTreeMap<u64, Digest>, names: &Names) -> Result<(), String> {
     let ours = &digests[&own];
     let Some((id, theirs)) = digests.iter().find(|(_, theirs)| *theirs != ours) else { return Ok(()) };
-    let parts: Vec<&str> =
-        ours.iter().filter(|(part, hash)| theirs.get(*part) != Some(hash)).map(|(part, _)| &**part).collect();
+    let parts: BTreeSet<&str> = ours.keys().chain(theirs.keys()).map(String::as_str).collect();
+    let parts: Vec<&str> = parts.into_iter().filter(|part| ours.get(*part) != theirs.get(*part)).collect();
     Err(format!(
-        "the data of members {own:x} and {id:x} differs ({}). Replace the member that differs from the majority",
+        "the data of members {} and {} differs ({}). Replace the member that differs from the majority",
+        names.one(own),
+        names.one(*id),
         parts.join(", ")
     ))
-}
-
-/// Member ids for a message.
-pub(super) fn list(ids: impl IntoIterator<Item = u64>) -> String {
-    ids.into_iter().map(|id| format!("{id:x}")).collect::<Vec<_>>().join(", ")
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use datadir::takeover::Store;
 
-use crate::config::flags::{TAKEOVER_VARIABLES, bare, file_values, go_duration};
+use crate::config::flags::{TAKEOVER_VARIABLES, bare, file_values, go_duration, variable_name};
 
 /// It outlasts the time in which an upgrade tool puts the old image back.
 const DELAY: Duration = Duration::from_secs(10 * 60);
@@ -18,6 +18,8 @@ pub(super) struct Settings {
     pub(super) delay: Duration,
     /// The program that is to serve. The error is an obstacle: an invalid variable changes nothing.
     pub(super) target: Result<Store, String>,
+    /// Whether the operator has named the target. Some takeovers need that consent.
+    pub(super) is_explicit: bool,
 }
 
 impl Settings {
@@ -29,6 +31,7 @@ impl Settings {
 
     fn parse(values: [String; 3]) -> Option<Self> {
         let [etcd, delay, target] = values.each_ref().map(|value| bare(value));
+        let is_explicit = !target.is_empty();
         let target = match target {
             "" | "etcd-rs" => Ok(Store::EtcdRs),
             "etcd" => Ok(Store::Etcd),
@@ -41,7 +44,7 @@ impl Settings {
                 Err("ETCD_TAKEOVER_DELAY is invalid. Set a duration with its unit, such as 10m".to_owned()),
             ),
         };
-        (!etcd.is_empty()).then(|| Self { etcd: etcd.into(), delay, target })
+        (!etcd.is_empty()).then(|| Self { etcd: etcd.into(), delay, target, is_explicit })
     }
 }
 
@@ -52,12 +55,15 @@ pub(super) fn arguments() -> Vec<String> {
 /// The values of a flag in the arguments, the variables and the configuration file, even if other settings are invalid.
 pub(super) fn named_values(flag: &str) -> Vec<String> {
     let args = arguments();
-    let all = |flag: &str| {
-        let variable = format!("ETCD_{}", flag.to_uppercase().replace('-', "_"));
-        Vec::from_iter(flag_values(&args, flag).chain(std::env::var(variable)))
-    };
+    let all = |flag: &str| Vec::from_iter(flag_values(&args, flag).chain(std::env::var(variable_name(flag))));
     let in_file = |file: String| file_values(&std::fs::read_to_string(file).ok()?)?.remove(flag);
     all(flag).into_iter().chain(all("config-file").into_iter().filter_map(in_file)).collect()
+}
+
+/// The configuration file that etcd reads.
+pub(super) fn config_file() -> Option<String> {
+    let flag = flag_values(&arguments(), "config-file").last().filter(|path| !path.is_empty());
+    flag.or_else(|| std::env::var(variable_name("config-file")).ok()).filter(|path| !path.is_empty())
 }
 
 fn flag_values<'a>(args: &'a [String], flag: &'a str) -> impl Iterator<Item = String> + 'a {

@@ -5,7 +5,7 @@
 //! | of etcd-rs | starts as without the variables, or as a parent of etcd-rs if `ETCD_TAKEOVER_TO` is `etcd` |
 //! | of etcd | starts as a parent of etcd; a directory that etcdutl has just restored is converted, as without the variables |
 //! | swapped | waits for the decision of its attempt |
-//! | empty | runs the program that its peers run |
+//! | empty | runs the program that its peers run, as their parents do |
 //!
 //! No line of this log has the level `fatal`, because some start scripts delete the data after such a line.
 
@@ -19,10 +19,10 @@ use datadir::takeover::{Contents, Layout, LockedEtcd, Record, Store, flushed_mem
 use futures_util::future::join_all;
 use tokio::time::Instant;
 
-use super::child::{self, Child};
+use super::child::{self, Binary, Child};
 use super::etcd::Etcd;
-use super::obstacles;
-use super::parent::{BY_HAND, HELD_BACK, Parent, REMINDER, Setup};
+use super::obstacles::{self, DataCheck};
+use super::parent::{BY_HAND, Parent, REMINDER, Setup, held_back};
 use super::peers::{Found, Peers, Running};
 use super::protocol::{Prepared, Protocol};
 use super::settings::{Settings, named_values};
@@ -96,6 +96,9 @@ struct Start {
     layout: Layout,
 }
 
+/// The cause and the remedy if the peers do not list an empty member.
+const UNKNOWN: &str = "this member has started without data. Restart it once it serves";
+
 /// A member and its cluster, before the child runs.
 struct Known {
     id: u64,
@@ -109,7 +112,10 @@ impl Start {
         let security = Security::prepare(&self.config).map_err(|error| error.to_string());
         let is_empty = match contents {
             Contents::Undecided(record) => return Box::pin(self.undecided(record, security?)).await,
-            Contents::Data(Store::EtcdRs) => return Box::pin(self.roll_back(security)).await,
+            Contents::Data(Store::EtcdRs) => {
+                let known = self.know_etcd_rs();
+                return Box::pin(self.roll_back(known, security)).await;
+            }
             Contents::Data(Store::Etcd) => false,
             Contents::Empty => true,
         };
@@ -124,11 +130,27 @@ impl Start {
                 .await;
             }
         };
-        let known = if is_empty { self.know_empty(&security).await } else { self.know_etcd() };
+        let known = if is_empty {
+            let mut running = self.ask_peers(&Peers(Arc::clone(&security.dial))).await;
+            let wants_etcd_rs = self.settings.target == Ok(Store::EtcdRs);
+            let has_etcd_rs = running.iter().any(|peer| peer.store == Store::EtcdRs);
+            // The guards against a second cluster apply to a start as etcd-rs.
+            if wants_etcd_rs && (has_etcd_rs || running.is_empty()) {
+                return Ok(as_ordinary_member());
+            }
+            if has_etcd_rs {
+                running.retain(|peer| peer.store == Store::EtcdRs);
+                let known = self.know_empty(running);
+                return Box::pin(self.roll_back(known, Ok(security))).await;
+            }
+            self.know_empty(running).map(Some)
+        } else {
+            self.know_etcd()
+        };
         match known {
             Ok(Some(known)) => {
                 let child = new_child(&etcd)?;
-                Ok(self.parent(known, Store::EtcdRs, &etcd, security, child).run().await)
+                Ok(self.parent(known, Store::EtcdRs, &etcd, security, child).await.run().await)
             }
             Ok(None) => Ok(as_ordinary_member()),
             Err(why) => only_etcd(&etcd, &why).await,
@@ -151,27 +173,21 @@ impl Start {
         Ok(Some(Known { id, cluster_id, members: data.members(), stage }))
     }
 
-    /// `None` if the member starts as without the variables, so that the guards against a second cluster apply.
-    async fn know_empty(&self, security: &Security) -> Result<Option<Known>, String> {
-        const UNKNOWN: &str = "this member has started without data. Restart it once it serves";
-        let running = self.ask_peers(&Peers(Arc::clone(&security.dial))).await;
-        if running.iter().any(|peer| peer.store == Store::EtcdRs) {
-            return Ok(None);
-        }
-        if running.is_empty() {
-            return if self.settings.target == Ok(Store::EtcdRs) {
-                Ok(None)
-            } else {
-                Err(UNKNOWN.to_owned())
-            };
-        }
+    fn know_etcd_rs(&self) -> Result<Known, String> {
+        let (identity, members) = flushed_members(&self.layout.data_dir)
+            .map_err(|error| format!("{error}. Repair or replace this member"))?;
+        let id = identity.member_id.get();
+        Ok(Known { id, cluster_id: identity.cluster_id.get(), members, stage: Stage::Greeting })
+    }
+
+    fn know_empty(&self, running: Vec<Running>) -> Result<Known, String> {
         let is_own = |member: &&MemberRecord| {
             member.peer_urls.iter().any(|url| self.config.initial_advertise_peer_urls.contains(url))
         };
         let known = running.into_iter().find_map(|Running { cluster_id, members, .. }| {
             Some(Known { id: members.iter().find(is_own)?.id, cluster_id, members, stage: Stage::Greeting })
         });
-        known.map(Some).ok_or_else(|| UNKNOWN.to_owned())
+        known.ok_or_else(|| UNKNOWN.to_owned())
     }
 
     /// Returns the listed peers that serve. A member that joins waits for one, and so does a member that finds a parent.
@@ -204,40 +220,47 @@ impl Start {
         }
     }
 
-    async fn roll_back(self, security: Result<Security, String>) -> Outcome {
+    async fn roll_back(self, known: Result<Known, String>, security: Result<Security, String>) -> Outcome {
         let examine = || {
             self.settings.target.clone()?;
-            let (identity, members) =
-                flushed_members(&self.layout.data_dir).map_err(|error| error.to_string())?;
-            let (id, cluster_id) = (identity.member_id.get(), identity.cluster_id.get());
-            let known = Known { id, cluster_id, members, stage: Stage::Greeting };
-            Ok::<_, String>((known, Etcd::examine(&self.settings.etcd)?, security?))
+            Ok::<_, String>((known?, Etcd::examine(&self.settings.etcd)?, security?))
         };
         match examine() {
             Ok((known, etcd, security)) => {
-                let child = Child::new(child::own_binary(), true).map_err(|error| error.to_string())?;
-                Ok(self.parent(known, Store::Etcd, &etcd, security, child).run().await)
+                let child = Child::new(Binary::Own, true).map_err(|error| error.to_string())?;
+                Ok(self.parent(known, Store::Etcd, &etcd, security, child).await.run().await)
             }
             Err(reason) => {
-                let reason = format!("{reason}. Repair or replace this member. Otherwise {BY_HAND}");
-                tracing::warn!(to = "etcd", reason, "{HELD_BACK}");
+                held_back(Store::Etcd, &format!("{reason}. If that is impossible, {BY_HAND}"));
                 Ok(as_ordinary_member())
             }
         }
     }
 
-    fn parent(self, known: Known, target: Store, etcd: &Etcd, security: Security, child: Child) -> Parent {
-        let (Self { settings, config, layout }, Known { id, cluster_id, members, stage }) = (self, known);
+    async fn parent(
+        self,
+        known: Known,
+        target: Store,
+        etcd: &Etcd,
+        security: Security,
+        child: Child,
+    ) -> Parent {
+        let Self { settings, config, layout } = self;
+        let Known { id, cluster_id, members, stage } = known;
+        let is_rolled_back = target == Store::EtcdRs && layout.finished().is_some();
+        let stays_etcd = is_rolled_back && (settings.target == Ok(Store::Etcd) || !settings.is_explicit);
         let restore_tool = match settings.target {
-            Ok(wanted) if wanted == target => obstacles::at_start(&config, &layout, etcd, target),
-            Ok(Store::Etcd) if layout.finished().is_some() => {
-                Err("the rollback is complete. Put the old image back; without ETCD_TAKEOVER_TO, etcd-rs takes over again".to_owned())
-            }
+            _ if stays_etcd => Err("a rollback has created the data".to_owned()),
+            Ok(wanted) if wanted == target => obstacles::at_start(&config, &layout, etcd, target).await,
             Ok(wanted) => {
                 Err(format!("ETCD_TAKEOVER_TO is {wanted}. Without the variable, {target} takes over"))
             }
             Err(why) => Err(why),
         };
+        let data_check = DataCheck::new(etcd.release, settings.is_explicit);
+        // With a later stage of this flag, etcd 3.5 does not start on keys in its v2 store.
+        let has_v2_store = etcd.release.has_v2_store()
+            && named_values("v2-deprecation").iter().all(|stage| stage == "not-yet");
         let is_own = |it: &Record| (it.target, it.member_id, it.cluster_id) == (target, id, cluster_id);
         let record = layout.prepared().filter(is_own);
         let prepared = record.as_ref().map(|it| Prepared { attempt: it.attempt, log_end: it.log_end });
@@ -250,7 +273,18 @@ impl Start {
         };
         let protocol = Protocol::new(status, delay, prepared);
         Parent::new(
-            Setup { config, security, layout, target, members, record, restore_tool },
+            Setup {
+                config,
+                security,
+                layout,
+                target,
+                members,
+                record,
+                restore_tool,
+                data_check,
+                has_v2_store,
+                stays_etcd,
+            },
             protocol,
             child,
         )
@@ -269,15 +303,25 @@ impl Start {
         };
         let protocol = Protocol::undecided(status, settings.target.is_ok_and(|wanted| wanted != target));
         // This parent neither starts its child nor converts.
-        let child = Child::new(settings.etcd, false).map_err(|error| error.to_string())?;
-        let (record, restore_tool) = (Some(record), Err(String::new()));
-        let setup = Setup { config, security, layout, target, members, record, restore_tool };
+        let child = Child::new(Binary::Etcd(settings.etcd), false).map_err(|error| error.to_string())?;
+        let setup = Setup {
+            config,
+            security,
+            layout,
+            target,
+            members,
+            record: Some(record),
+            restore_tool: Err(String::new()),
+            data_check: DataCheck::default(),
+            has_v2_store: false,
+            stays_etcd: false,
+        };
         Ok(Parent::new(setup, protocol, child).run().await)
     }
 }
 
 fn new_child(etcd: &Etcd) -> Result<Child, String> {
-    Child::new(etcd.path.clone(), etcd.survives_kill()).map_err(|error| error.to_string())
+    Child::new(Binary::Etcd(etcd.path.clone()), etcd.survives_kill()).map_err(|error| error.to_string())
 }
 
 /// The log and the signals of this process are those of a parent, so the member needs a new start.
@@ -290,9 +334,9 @@ async fn only_etcd(etcd: &Etcd, reason: &str) -> Outcome {
     let mut child = new_child(etcd)?;
     child.start().map_err(|error| format!("start {}: {error}", etcd.path.display()))?;
     loop {
-        tracing::warn!(reason, "{HELD_BACK}");
+        held_back(Store::EtcdRs, reason);
         if let Ok(status) = tokio::time::timeout(REMINDER, child.ended()).await {
-            return Ok(child::exit_like(status));
+            return Ok(child.exit_like(status));
         }
     }
 }

@@ -7,6 +7,7 @@ use diagnosis::Scrape;
 use futures_util::future::join_all;
 use serde_json::Value;
 use server::Config;
+use server::takeover::EtcdRelease;
 use tls::{Settings, Side};
 
 use super::Severity::{Advice, Problem, Unchecked};
@@ -23,6 +24,7 @@ pub(super) struct MemberMetrics {
     scrape: Scrape,
     /// The minor version of etcd 3.
     pub(super) minor: u64,
+    pub(super) release: Option<EtcdRelease>,
     /// The top of the v2 store; empty without that API.
     pub(super) v2_root: String,
 }
@@ -80,7 +82,7 @@ pub(super) async fn examine(
     let v2_root = if config.enable_v2 { get("/v2/keys").await } else { String::new() };
     // With authentication, the v2 API answers with an error.
     report.member.has_v2_keys = v2_root.contains("\"nodes\"") || v2_root.contains("errorCode");
-    let metrics = MemberMetrics { scrape, minor, v2_root };
+    let metrics = MemberMetrics { scrape, minor, release: EtcdRelease::parse(&version), v2_root };
     read_members(config, &peer, &metrics, report).await;
     if with_peers {
         Box::pin(check_certificates(config, &url, &client, report)).await;
@@ -264,7 +266,7 @@ mod tests {
     #[test]
     fn a_member_is_named_only_if_it_is_far_behind_or_shows_no_metrics() {
         let scrape = Scrape::parse(&format!("{COMMITTED} 1e+04\n"));
-        let metrics = MemberMetrics { scrape, minor: 4, v2_root: String::new() };
+        let metrics = MemberMetrics { scrape, minor: 4, release: None, v2_root: String::new() };
         let member = MemberRecord { id: 2, name: "b".to_owned(), ..MemberRecord::default() };
         for (committed, expected) in [
             (Some(20_000.0), None),

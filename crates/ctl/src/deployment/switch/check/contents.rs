@@ -9,8 +9,10 @@ use std::path::Path;
 use api::etcdserverpb::{AlarmMember, AlarmType};
 use api::mvccpb::KeyValue;
 use boltdb::Reader;
+use datadir::takeover::{EtcdFacts, Obstacle};
 use prost::Message as _;
 use server::Config;
+use server::takeover::EtcdRelease;
 
 use super::Severity::{Advice, Manual, Problem, Unchecked};
 use super::cluster::MemberMetrics;
@@ -20,14 +22,11 @@ use super::{OTHER_WAYS, Report};
 const RECORDS_READ: usize = 50_000;
 
 #[derive(Debug, Default)]
-#[expect(clippy::struct_excessive_bools, reason = "they are independent findings")]
 struct Contents {
-    alarms: Vec<AlarmType>,
-    has_auth: bool,
+    facts: EtcdFacts,
+    is_full: bool,
     has_patroni: bool,
     has_kubernetes: bool,
-    /// Whether the v3 history has the v2 keys of an earlier switch.
-    has_old_v2_keys: bool,
 }
 
 pub(super) fn examine(config: &Config, metrics: Option<&MemberMetrics>, report: &mut Report) {
@@ -48,34 +47,32 @@ pub(super) fn examine(config: &Config, metrics: Option<&MemberMetrics>, report: 
         );
         report.add(Problem, "data", text, "Name that disk in --data-dir or --wal-dir instead.");
     }
-    let contents =
-        read(&database).or_else(|_| read(&database)).or_else(|_| read(&database)).unwrap_or_else(|error| {
-            report.add(
-                Unchecked,
-                "data",
-                format!("alarms and clients, because the database cannot be read now: {error}"),
-                "",
-            );
-            Contents::default()
-        });
-    for alarm in &contents.alarms {
-        let text = format!("the alarm {} is raised", alarm.as_str_name());
-        report.add(Problem, "alarms", text, "Remove its cause, and run `etcdctl alarm disarm`.");
+    let release = metrics.and_then(|metrics| metrics.release);
+    let read = || read(config, release.is_none_or(EtcdRelease::has_v2_store));
+    let contents = read().or_else(|_| read()).or_else(|_| read()).unwrap_or_else(|error| {
+        report.add(
+            Unchecked,
+            "data",
+            format!("alarms and clients, because the database cannot be read now: {error}"),
+            "",
+        );
+        Contents::default()
+    });
+    for Obstacle { check, cause, remedy } in contents.facts.obstacles() {
+        report.add(Problem, check, cause, remedy);
+    }
+    if contents.is_full {
+        report.add(
+            Problem,
+            "alarms",
+            "the alarm NOSPACE is raised",
+            "Remove its cause, and run `etcdctl alarm disarm`.",
+        );
     }
     let v2_root = metrics.map_or("", |metrics| &metrics.v2_root);
     if report.member.has_v2_keys {
-        let action = "They stay available, and also show under __etcd_v2/ in the v3 API. After a rollback, only v3 has them.";
+        let action = "They stay available, and also show under __etcd_v2/ in the v3 API.";
         report.add(Advice, "v2", "the store has keys of the v2 API", action);
-    }
-    if contents.has_old_v2_keys {
-        let text =
-            "an earlier switch has left keys under __etcd_v2, which would return as keys of the v2 API";
-        report.add(
-            Advice,
-            "v2",
-            text,
-            "If they still exist and are stale, run `etcdctl del --prefix __etcd_v2` first.",
-        );
     }
     if contents.has_patroni || v2_root.contains("\"/service\"") {
         let action = "Run `patronictl pause` before the switch and `patronictl resume` after it, or enable failsafe_mode.";
@@ -91,14 +88,16 @@ pub(super) fn examine(config: &Config, metrics: Option<&MemberMetrics>, report: 
             "Running pods are unaffected. After a long pause, controllers lose their leases and restart.";
         report.add(Advice, "clients", "the Kubernetes API is down during the pause", action);
     }
-    if let Some(minor) = metrics.map(|metrics| metrics.minor).filter(|minor| contents.has_auth && *minor < 7)
+    if let Some(minor) =
+        metrics.map(|metrics| metrics.minor).filter(|minor| contents.facts.has_auth && *minor < 7)
     {
         let text = format!("etcd-rs checks permissions as etcd 3.7 does, which is stricter than 3.{minor}");
         report.add(Advice, "auth", text, "Test old clients first.");
     }
-    if contents.has_auth {
+    if contents.facts.has_auth && release.is_none_or(EtcdRelease::lists_members_without_token) {
+        report.member.has_open_member_list = true;
         let text =
-            "Patroni up to 4.1.0 and RabbitMQ 4.2 call without a token and do not start, as on etcd 3.7.5";
+            "Patroni up to 4.1.0 and RabbitMQ 4.2 list the members without a token, which etcd-rs refuses";
         report.add(Advice, "auth", text, "For such a Patroni, set `use_proxies: true` in its etcd3 section.");
     }
 }
@@ -111,17 +110,16 @@ fn is_elsewhere(data_dir: &Path, part: &Path) -> bool {
     part.is_symlink() || part.dev() != parent.dev()
 }
 
-fn read(database: &Path) -> boltdb::Result<Contents> {
-    let (reader, mut contents) = (Reader::open(database)?, Contents::default());
+fn read(config: &Config, with_v2: bool) -> datadir::Result<Contents> {
+    let facts = EtcdFacts::peek(&config.data_dir, config.wal_dir.as_deref(), with_v2)?;
+    let mut contents = Contents { facts, ..Contents::default() };
+    let reader = Reader::open(config.data_dir.join("member/snap/db"))?;
     if let Some(bucket) = reader.bucket(b"alarm")? {
         let mut cursor = bucket.cursor();
         while let Some(record) = cursor.next_record()? {
-            contents.alarms.extend(AlarmMember::decode(record.key).ok().map(|member| member.alarm()));
+            contents.is_full |=
+                AlarmMember::decode(record.key).is_ok_and(|member| member.alarm() == AlarmType::Nospace);
         }
-        contents.alarms.dedup();
-    }
-    if let Some(bucket) = reader.bucket(b"auth")? {
-        contents.has_auth = bucket.get(b"authEnabled")?.is_some_and(|value| value == [1]);
     }
     let Some(bucket) = reader.bucket(b"key")? else { return Ok(contents) };
     let mut cursor = bucket.cursor();
@@ -129,7 +127,6 @@ fn read(database: &Path) -> boltdb::Result<Contents> {
         let Ok(Some(record)) = cursor.next_record() else { break };
         let KeyValue { key, value, .. } = KeyValue::decode(record.value).unwrap_or_default();
         contents.has_kubernetes |= key.starts_with(b"/registry/");
-        contents.has_old_v2_keys |= key.starts_with(b"__etcd_v2");
         contents.has_patroni |= value.starts_with(b"{\"conn_url\":");
     }
     Ok(contents)

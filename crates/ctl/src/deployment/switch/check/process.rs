@@ -64,7 +64,7 @@ impl MemberProcess {
         let is_ours = binary.file_name()?.to_str()?.starts_with("etcd-rs");
         let data_file = files.find(|file| {
             (file.ends_with("member/LOCK") || (file.ends_with("member/snap/db") && !is_ours))
-                && !file.iter().any(|part| part == "member.converting")
+                && !file.iter().any(|part| part == "member.converting" || part == server::takeover::TRIAL_DIR)
         })?;
         let variable =
             |word: String| word.split_once('=').map(|(name, value)| (name.to_owned(), value.to_owned()));

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use self::world::{Bug, World};
-use super::{Action, Answer, Protocol, Report, Stage, Status, Wait, plan};
+use super::{Action, Answer, Names, Prepared, Protocol, Report, Stage, Status, Wait, plan};
 
 fn variable(name: &str) -> Option<u64> {
     std::env::var(name).ok().map(|value| value.parse().unwrap())
@@ -20,7 +20,9 @@ fn one_store_commits_and_keeps_every_write_and_serves_after_the_faults() {
     for seed in seeds {
         seen.extend(World::run(seed, None).unwrap_or_else(|why| panic!("seed {seed}: {why}")));
     }
-    for path in ["finished", "undone", "followed", "gave up", "started undecided", "recalled"] {
+    for path in
+        ["finished", "undone", "followed", "gave up", "started undecided", "recalled", "wiped", "discarded"]
+    {
         assert!(seen.contains(path) || !is_sweep, "no seed has reached the path: {path}");
     }
 }
@@ -82,6 +84,22 @@ fn a_failed_roll_call_forgets_the_absent_member() {
 }
 
 #[test]
+fn a_conversion_is_discarded_only_after_all_members_have_run_the_old_program_again() {
+    let prepared = Some(Prepared { attempt: 5, log_end: (1, 1) });
+    let own = Status { attempt: 5, ..status(1, Stage::Serving) };
+    let mut protocol = Protocol::new(own.clone(), DELAY, prepared);
+    protocol.set_members(Some(BTreeSet::from([1, 2, 3])));
+    protocol.answered(2, &own, &Answer::Old, Duration::ZERO);
+    for late in [Status { attempt: 4, ..own.clone() }, Status { stage: Stage::Present, ..own.clone() }] {
+        protocol.answered(3, &late, &Answer::Old, Duration::ZERO);
+        assert_eq!(protocol.next(Duration::ZERO, 7), None);
+    }
+    protocol.answered(3, &own, &Answer::Old, Duration::ZERO);
+    assert_eq!(protocol.next(Duration::ZERO, 7), Some(Action::Discard));
+    assert_eq!(protocol.next(Duration::ZERO, 7), None);
+}
+
+#[test]
 fn invented_ids_are_forgotten_but_members_are_not() {
     let mut protocol = greeted();
     for id in 10..10_000 {
@@ -98,7 +116,9 @@ fn other_voters_or_another_life_in_a_log_end_the_attempt() {
         life: life.iter().copied().collect(),
         ..Report::default()
     };
-    let beside = |other| plan(&[1, 2].into(), &[(1, report(&[1, 2], &[(1, 5), (2, 6)])), (2, other)].into());
+    let beside = |other| {
+        plan(&[1, 2].into(), &[(1, report(&[1, 2], &[(1, 5), (2, 6)])), (2, other)].into(), &Names::default())
+    };
     beside(report(&[1, 2], &[(2, 6)])).unwrap();
     beside(report(&[1, 2], &[(2, 9)])).unwrap_err();
     beside(report(&[1, 2, 3], &[])).unwrap_err();

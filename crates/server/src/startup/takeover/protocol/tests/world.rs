@@ -35,11 +35,11 @@ impl Bug {
     /// Each bug, and the seed at which the search for it begins. A change of the simulation only lengthens the search.
     pub(super) const ALL: [(Self, u64); 7] = [
         (Self::AnySource, 13),
-        (Self::NoComparison, 161),
-        (Self::TrustsConversion, 28),
-        (Self::TrustsSwap, 72),
-        (Self::FollowsBlindly, 203),
-        (Self::UndoesLate, 392),
+        (Self::NoComparison, 197),
+        (Self::TrustsConversion, 63),
+        (Self::TrustsSwap, 387),
+        (Self::FollowsBlindly, 463),
+        (Self::UndoesLate, 1184),
         (Self::ForgetsAttempt, 1),
     ];
 }
@@ -54,6 +54,8 @@ struct Data {
     log: Vec<(u64, u64)>,
     /// Whether the state differs from what the log says.
     is_corrupt: bool,
+    /// Whether the disk was wiped. The member has no vote until a leader has filled it, as after its replacement.
+    is_empty: bool,
 }
 
 impl Data {
@@ -115,6 +117,8 @@ pub(super) struct World {
     fault_rate: u64,
     /// Whether the operator recalls undecided members. That may strand a member, so one store need not serve on all.
     has_recalls: bool,
+    /// Whether one member may still lose its disk. A second loss could take a majority's only copy of a write.
+    may_wipe: bool,
     nodes: Vec<Node>,
     processes: Vec<u64>,
     messages: BTreeMap<u64, Vec<Message>>,
@@ -135,6 +139,7 @@ impl World {
             world.nodes.push(Node { is_running: true, restart_at, ..Node::default() });
         }
         world.processes = vec![0; count];
+        world.may_wipe = count > 2 && world.chance(30);
         let has_corruption = count > 1 && world.chance(5);
         world.nodes[0].old.is_corrupt = has_corruption;
         while world.tick < FAULTY_TICKS && !world.is_all(Place::New) {
@@ -143,6 +148,7 @@ impl World {
         world.fault_rate = 0;
         world.settle(|world| world.is_all(Place::Old) || world.is_all(Place::New))?;
         if world.is_all(Place::Old) && !has_corruption && !world.has_recalls {
+            world.settle(|world| world.nodes.iter().all(|node| node.new.is_none()))?;
             // The log asks for a restart.
             for number in 0..count {
                 world.nodes[number].restart_at = Some(world.tick + 12 * number as u64);
@@ -166,6 +172,8 @@ impl World {
             .collect();
         // A planted bug must break safety, unless it only hinders progress.
         let is_excused = self.paths.contains("recalled")
+            // A wiped member forgets its vote. That may strand another member, but a majority must serve.
+            || (self.paths.contains("wiped") && self.last_commit == self.tick)
             || self.bug.is_some_and(|bug| ![Bug::TrustsSwap, Bug::ForgetsAttempt].contains(&bug));
         if is_excused { Ok(()) } else { Err(format!("no store serves on all: {places:?}")) }
     }
@@ -229,6 +237,14 @@ impl World {
     fn fault(&mut self, number: usize) {
         let span = [4, 12, 50][self.pick(3)];
         let until = self.tick + 1 + self.below(span);
+        if self.may_wipe && self.chance(30) {
+            self.may_wipe = false;
+            self.paths.insert("wiped");
+            self.crash(number);
+            let old = Data { is_empty: true, ..Data::default() };
+            self.nodes[number] = Node { old, restart_at: Some(until), ..Node::default() };
+            return;
+        }
         match self.below(6) {
             0 => self.nodes[number].paused_until = until,
             1 | 2 => self.nodes[number].cut_until = until,
@@ -248,9 +264,29 @@ impl World {
         self.processes[number] += 1;
     }
 
+    /// Lets a wiped member choose the program of its peers. Returns whether it has reached one.
+    fn choose_program(&mut self, number: usize) -> bool {
+        let peers = (0..self.nodes.len())
+            .filter(|peer| self.nodes[*peer].is_running && self.is_linked(number, *peer));
+        let peers: Vec<usize> = peers.collect();
+        let attempt = peers.into_iter().map(|peer| self.nodes[peer].data().attempt).max();
+        let node = &mut self.nodes[number];
+        if let Some(attempt) = attempt.filter(|attempt| *attempt != 0) {
+            let data = Data { attempt, is_empty: true, ..Data::default() };
+            node.new = Some((Prepared { attempt, log_end: (0, 0) }, data));
+            node.place = Place::New;
+        }
+        attempt.is_some()
+    }
+
     /// Starts the new image.
     fn start(&mut self, number: usize) {
         self.crash(number);
+        let node = &self.nodes[number];
+        if node.place == Place::Old && node.old.is_empty && !self.choose_program(number) {
+            self.nodes[number].restart_at = Some(self.tick + 1);
+            return;
+        }
         let (members, is_recalled) = (self.members(), self.has_recalls && self.is_faulty(70));
         let node = &mut self.nodes[number];
         let prepared = node.new.as_ref().map(|(prepared, _)| *prepared);
@@ -328,6 +364,10 @@ impl World {
                 node.place = Place::Swapped;
                 parent.swapped();
             }
+            Action::Discard => {
+                node.new = None;
+                self.paths.insert("discarded");
+            }
             Action::Undo | Action::Finish => {
                 let (place, path) =
                     if action == Action::Undo { (Place::Old, "undone") } else { (Place::New, "finished") };
@@ -343,7 +383,9 @@ impl World {
         let node = &mut self.nodes[number];
         let parent = node.parent.as_mut().unwrap();
         match node.work.take() {
-            Some(Action::Stop) if fails => parent.read(Err("the log is unreadable".to_owned())),
+            Some(Action::Stop) if fails || node.old.is_empty => {
+                parent.read(Err("the log is unreadable".to_owned()))
+            }
             Some(Action::Stop) => {
                 let log_end = match (self.bug, &node.new) {
                     (Some(Bug::AnySource), _) => (0, 0),
@@ -371,7 +413,7 @@ impl World {
             node.work = Some(Action::Convert(plan));
             return;
         }
-        let data = Data { attempt: own.attempt, term: plan.term, log, is_corrupt: node.old.is_corrupt };
+        let data = Data { attempt: own.attempt, term: plan.term, log, ..node.old.clone() };
         let hash = u64::from(data.is_corrupt && self.bug != Some(Bug::NoComparison));
         node.new = Some((Prepared { attempt: own.attempt, log_end: own.report.unwrap().log_end }, data));
         node.parent.as_mut().unwrap().converted(Ok(Digest::from([("keys".to_owned(), hash)])));
@@ -425,7 +467,7 @@ impl World {
     }
 
     fn campaign(&mut self, number: usize) {
-        if !self.nodes[number].is_running {
+        if !self.nodes[number].is_running || self.nodes[number].data().is_empty {
             return;
         }
         let mut voters = self.reached(number);
@@ -433,7 +475,10 @@ impl World {
             return;
         }
         let end = self.nodes[number].data().end();
-        voters.retain(|voter| self.nodes[*voter].data().end() <= end);
+        voters.retain(|voter| {
+            let data = self.nodes[*voter].data();
+            !data.is_empty && data.end() <= end
+        });
         if 2 * voters.len() > self.nodes.len() {
             let term = 1 + voters.iter().map(|voter| self.nodes[*voter].data().term).max().unwrap();
             voters.into_iter().for_each(|voter| self.nodes[voter].data().term = term);
@@ -454,8 +499,14 @@ impl World {
         let write = self.below(u64::MAX);
         self.nodes[number].data().log.push((term, write));
         let leader = self.nodes[number].data().clone();
+        let has_majority = 2 * reached.iter().filter(|other| !self.nodes[**other].data().is_empty).count()
+            > self.nodes.len();
         for other in reached.iter().filter(|other| **other != number) {
             let node = &mut self.nodes[*other];
+            if node.data().is_empty {
+                node.data().is_empty = !has_majority;
+                node.data().is_corrupt = leader.is_corrupt;
+            }
             node.is_leader = false;
             node.data().term = term;
             node.data().log.clone_from(&leader.log);
@@ -463,7 +514,7 @@ impl World {
                 return Err("the new store has members with different data".to_owned());
             }
         }
-        if 2 * reached.len() <= self.nodes.len() {
+        if !has_majority {
             return Ok(());
         }
         let (log, attempt) = &self.acknowledged;

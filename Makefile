@@ -9,7 +9,7 @@ OPPONENT = $(or $(ETCD_REAL),3.7.5)
 COMMIT = ETCD_RS_GIT_SHA="$$(git rev-parse --short HEAD 2>/dev/null || echo unknown)"
 
 .PHONY: help prepare prepare-tests build quick-build run cluster test test-all lint doc bench sim sim-standby sim-long sim-planted chaos fuzz install dist clean
-.PHONY: release-check test-kubernetes test-safeguards
+.PHONY: release-check test-kubernetes test-safeguards test-takeover
 .PHONY: test-upgrade test-hosts check-dependencies check-advisories check-macos check-oldest-rust check-outside-project record-release
 
 help: ## List these commands.
@@ -73,6 +73,16 @@ ifneq ($(SERVER),)
 endif
 	@old=$$(CARGO="$(CARGO)" scripts/build-commit "$(FROM)") && \
 		UPGRADE_FROM="$$old" $(if $(SERVER),ETCD_RS_BIN=target/upgrade) $(CARGO) test --locked --workspace --test cluster upgrade::
+
+# The tests for etcd 3.4 suit each version.
+test-takeover: prepare ## Take over from the newest etcd 3.4, 3.5, 3.6 and 3.7, and roll back; SERVER=BINARY replaces this build.
+ifneq ($(SERVER),)
+	@mkdir -p target/takeover && for name in etcd-rs etcd-rs-ctl etcd-rs-utl; do \
+		ln -sf "$$(realpath "$(SERVER)")" target/takeover/$$name; done
+endif
+	@for version in 3.4.45 3.5.37 3.6.18 3.7.5; do real=$$(ETCD_REAL=$$version scripts/real-etcd) && \
+		ETCD_REAL="$$real" $(if $(SERVER),ETCD_RS_BIN="$(CURDIR)/target/takeover") \
+		$(CARGO) test --locked --workspace --test exchange _with_old_etcd || exit; done
 
 test-hosts: ## Run the packages under a real systemd and kubelet: FROM=CHECKOUT of the last release; both need `make dist`.
 	@$(CARGO) xtask hosts "$(or $(FROM),$(error set FROM to a checkout of the last release))" "$(or $(TO),.)"

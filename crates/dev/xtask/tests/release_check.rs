@@ -127,6 +127,7 @@ fn all_steps_pass_and_inherit_no_variable_of_make() {
         "test-safeguards CELLS=disks",
         "test-safeguards CELLS=cost",
         "test-kubernetes",
+        "test-takeover",
     ] {
         let call = run.call(&format!("make {step}")).unwrap();
         let server = call.split_once(" SERVER=").unwrap().1.trim_end_matches(" []");

@@ -81,7 +81,7 @@ grep 'TO=etcd-rs"' "$(drop_ins 1)/zz-etcd-rs.conf"
 
 # Stopped members name a forgotten host once they have started.
 halt 1 2 4
-fails 'missing: m4=' to h1 h2
+fails 'missing: .*m4=' to h1 h2
 start 4
 
 # A rollback needs no quorum, and takes the write that the first member lacks.

@@ -36,6 +36,7 @@ mod request_summary;
 mod route;
 mod snapshot;
 pub(crate) mod store;
+pub(crate) mod token_form;
 mod traced;
 mod v2;
 mod v2_deletes;
@@ -88,6 +89,7 @@ pub(crate) struct GrpcServer {
     pub(crate) member: Arc<MemberState>,
     pub(crate) node: Node,
     pub(crate) peer_client: PeerClient,
+    pub(crate) token_form: token_form::TokenForm,
     pub(crate) membership: Arc<Membership>,
     pub(crate) standby: Arc<Standby>,
     pub(crate) limits: Limits,

@@ -199,7 +199,11 @@ async fn log_in(server: &Arc<GrpcServer>, caller: &Caller, raw: &Bytes) -> Frame
         }
         let identity = Identity { username: request.name.as_str().into(), revision: rules.revision() };
         let token = users.tokens.issue(&prefix, index, &identity, server.member.authenticator.now())?;
-        let token = if users.tokens.is_simple() { super::caller::marked(&token) } else { token };
+        let token = if users.tokens.is_simple() {
+            Box::pin(server.token_form.mark(server, &token)).await
+        } else {
+            token
+        };
         return encode::frame(&pb::AuthenticateResponse { header: Some(server.member.header_now()), token });
     }
 }

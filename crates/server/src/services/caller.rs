@@ -112,13 +112,7 @@ fn token(headers: &HeaderMap) -> Option<Arc<str>> {
     let value = headers.get(&header::TOKEN).or_else(|| headers.get(http::header::AUTHORIZATION))?;
     let token = String::from_utf8_lossy(value.as_bytes());
     let token = token.strip_prefix("Bearer ").unwrap_or(&token);
-    Some(if token.contains('+') { token.replacen(".+", ".", 1).into() } else { token.into() })
-}
-
-/// Puts a sign before the index of a simple token, so that an etcd refuses the token at once. Otherwise etcd would
-/// wait for that index in its own log, and a client that moves there would never log in again.
-pub(super) fn marked(token: &str) -> String {
-    token.replacen('.', ".+", 1)
+    Some(super::token_form::unmarked(token))
 }
 
 impl GrpcServer {

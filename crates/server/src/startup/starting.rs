@@ -270,6 +270,7 @@ impl Joined {
             super::memory_limit::follow(Arc::clone(&self.config), Arc::clone(member), Arc::clone(&admission));
         server.tasks.spawn_finite("memory limit", following);
         Arc::new(GrpcServer {
+            token_form: Default::default(),
             config: Arc::clone(config),
             metrics,
             activity,

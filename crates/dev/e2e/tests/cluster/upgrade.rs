@@ -8,7 +8,7 @@ use api::etcdserverpb::MoveLeaderRequest;
 use tokio::time::timeout;
 
 use crate::e2e::load::Load;
-use crate::e2e::{Cluster, Shape, Target, eventually, programs, run_alone};
+use crate::e2e::{Cluster, Session, Shape, Target, eventually, programs, put, run_alone};
 use crate::{SOME, compaction_key, under_load};
 
 #[test]
@@ -28,6 +28,30 @@ fn two_rolling_restarts_lose_no_write() {
             roll(cluster, load, &old).await;
         }))
         .await;
+    });
+}
+
+/// A client that alternates between members would otherwise log in at one, and be refused by the other for ever.
+#[test]
+fn old_and_new_members_accept_the_tokens_of_each_other() {
+    let new = &programs().server;
+    let old = env::var_os("UPGRADE_FROM").map_or_else(|| new.clone(), PathBuf::from);
+    run_alone(async {
+        let mut cluster = Cluster::stopped(Target::Binary, Shape::calm()).await;
+        cluster[0].set_program(&old);
+        cluster.launch_all().await;
+        Session::anonymous(&cluster[0]).enable("root").await;
+        for issuer in cluster.numbers() {
+            // On a busy machine, the first login may not learn the version of each member.
+            eventually("a token for all members", async || {
+                let token = cluster[issuer].authenticate("root", "root").await.ok()?;
+                for number in cluster.numbers() {
+                    Session::with_token(&cluster[number], &token).kv().put(put("key", "")).await.ok()?;
+                }
+                Some(())
+            })
+            .await;
+        }
     });
 }
 

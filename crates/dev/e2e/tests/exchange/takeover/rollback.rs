@@ -66,7 +66,8 @@ async fn full_store_with_a_client_there_and_back() {
         admin(member).await.kv().put(put(&key, "")).await.unwrap();
         let mut events = Vec::new();
         while events.is_empty() {
-            events = watch.next().await.unwrap().unwrap().events;
+            let response = tokio::time::timeout(e2e::CONDITION_TIMEOUT, watch.next()).await.expect(stage);
+            events = response.unwrap().unwrap().events;
         }
         assert_eq!(Vec::from_iter(events.into_iter().map(|event| event.kv.unwrap().key)), [key]);
         renewer.renews_again().await;
@@ -115,30 +116,35 @@ fn a_client_keeps_its_lease_and_its_watch_and_a_full_store_goes_back_with_the_na
     run_alone(full_store_with_a_client_there_and_back());
 }
 
+/// Regression: etcd waited for the index in the token. etcd 3.4 also waited with one sign before the index.
+async fn token_and_alarm_go_back() {
+    let mut member = sole_member(&[]).await;
+    start_as(Target::Binary, &mut member, &["ETCD_QUOTA_AUTO_DISARM=false"]).await;
+    for _ in 0..30 {
+        member.put("k", "v").await;
+    }
+    Session::anonymous(&member).enable("root").await;
+    let token = member.authenticate("root", "root").await.unwrap();
+    let action = pb::alarm_request::AlarmAction::Activate.into();
+    let alarm =
+        pb::AlarmRequest { action, member_id: ids(&member).await.1, alarm: pb::AlarmType::Nospace.into() };
+    admin(&member).await.maintenance().alarm(alarm).await.unwrap();
+    member.stop("TERM").await;
+    start_as(Target::Real, &mut member, &[TO_ETCD, "ETCD_QUOTA_AUTO_DISARM=false"]).await;
+    let mut kv = Session::with_token(&member, &token).kv();
+    let refused = tokio::time::timeout(e2e::CONDITION_TIMEOUT, kv.put(put("k", "v"))).await.unwrap();
+    assert_eq!(refused.unwrap_err().message(), "etcdserver: invalid auth token");
+    admin(&member).await.kv().put(put("k", "v")).await.unwrap();
+}
+
 #[test]
 fn etcd_refuses_a_token_of_etcd_rs_at_once_and_gets_no_quota_alarm_of_an_old_member() {
-    run_alone(async {
-        let mut member = sole_member(&[]).await;
-        start_as(Target::Binary, &mut member, &["ETCD_QUOTA_AUTO_DISARM=false"]).await;
-        for _ in 0..30 {
-            member.put("k", "v").await;
-        }
-        Session::anonymous(&member).enable("root").await;
-        let token = member.authenticate("root", "root").await.unwrap();
-        let action = pb::alarm_request::AlarmAction::Activate.into();
-        let alarm = pb::AlarmRequest {
-            action,
-            member_id: ids(&member).await.1,
-            alarm: pb::AlarmType::Nospace.into(),
-        };
-        admin(&member).await.maintenance().alarm(alarm).await.unwrap();
-        member.stop("TERM").await;
-        start_as(Target::Real, &mut member, &[TO_ETCD, "ETCD_QUOTA_AUTO_DISARM=false"]).await;
-        let mut kv = Session::with_token(&member, &token).kv();
-        let refused = tokio::time::timeout(e2e::CONDITION_TIMEOUT, kv.put(put("k", "v"))).await.unwrap();
-        assert_eq!(refused.unwrap_err().message(), "etcdserver: invalid auth token");
-        admin(&member).await.kv().put(put("k", "v")).await.unwrap();
-    });
+    run_alone(token_and_alarm_go_back());
+}
+
+#[test]
+fn etcd_refuses_a_token_of_etcd_rs_at_once_and_gets_no_quota_alarm_of_an_old_member_with_old_etcd() {
+    run_alone(token_and_alarm_go_back());
 }
 
 /// Regression: only the flags were checked, so etcd exited after the decision.

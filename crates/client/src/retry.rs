@@ -154,7 +154,13 @@ impl Core {
         loop {
             let connection = self.pool.pick();
             let waiting = connection.waiting();
-            let answer = send(connection.stub(), self.sign(request.clone())).await;
+            // etcd 3.4.23 refuses a login that has an invalid token, so the client could never replace that token.
+            let signed = if repeat == Repeat::Login {
+                Request::new(request.clone())
+            } else {
+                self.sign(request.clone())
+            };
+            let answer = send(connection.stub(), signed).await;
             drop(waiting);
             let failure = match answer {
                 Ok(response) => {

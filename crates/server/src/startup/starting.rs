@@ -33,6 +33,7 @@ use crate::member::memory::age_caches;
 use crate::propose::read;
 use crate::services::store::activity::Activity;
 use crate::services::store::trends::Trends;
+use crate::services::token_form::TokenForm;
 use crate::services::{self, CertificateLogin, GrpcServer, Limits};
 use crate::spans::Tracer;
 use crate::standby::{SourceDialer, Standby};
@@ -270,7 +271,7 @@ impl Joined {
             super::memory_limit::follow(Arc::clone(&self.config), Arc::clone(member), Arc::clone(&admission));
         server.tasks.spawn_finite("memory limit", following);
         Arc::new(GrpcServer {
-            token_form: Default::default(),
+            token_form: TokenForm::default(),
             config: Arc::clone(config),
             metrics,
             activity,

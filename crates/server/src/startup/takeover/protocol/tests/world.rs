@@ -148,7 +148,10 @@ impl World {
         world.fault_rate = 0;
         world.settle(|world| world.is_all(Place::Old) || world.is_all(Place::New))?;
         if world.is_all(Place::Old) && !has_corruption && !world.has_recalls {
-            world.settle(|world| world.nodes.iter().all(|node| node.new.is_none()))?;
+            // A failed attempt leaves no conversion. A further attempt may succeed meanwhile.
+            world.settle(|world| {
+                world.is_all(Place::New) || world.nodes.iter().all(|node| node.new.is_none())
+            })?;
             // The log asks for a restart.
             for number in 0..count {
                 world.nodes[number].restart_at = Some(world.tick + 12 * number as u64);

@@ -43,6 +43,18 @@ impl Export {
         }
     }
 
+    /// Whether etcd would show each client a value that a client has written here. An imported node has its own index, and
+    /// etcd has served it under the same v2 users before.
+    #[must_use]
+    pub fn opens_new_values(&self) -> bool {
+        let switch = NodePath::new(ACCOUNTS).child("enabled");
+        let nodes = || self.keys.values().filter_map(node);
+        let has_authentication = nodes().any(|node| node.path == switch && node.record.value == "true");
+        !has_authentication
+            && nodes()
+                .any(|node| !node.dir && node.record.modified == 0 && node.path.as_str().starts_with(KEYS))
+    }
+
     /// Adds the nodes, users and roles to the JSON of a store that has only members. `index` is the present revision.
     ///
     /// # Errors
@@ -153,6 +165,20 @@ mod tests {
         assert_eq!(replay.index(), 9);
         assert!(replay.has_authentication() && !Replay::default().has_authentication());
         Export::default().into_store(b"[]", 9).unwrap_err();
+    }
+
+    /// Regression: a rollback let anonymous clients read values that only users of the v3 API could read before.
+    #[test]
+    fn only_a_value_that_was_written_here_and_has_no_v2_users_is_opened() {
+        let value = |modified| Record { value: "v".into(), modified, ..Record::default() }.encode_to_vec();
+        let mut export = Export::default();
+        export.add(kv("__etcd_v2/imported", value(3), 9), false);
+        export.add(kv("__etcd_v2//enabled", "false", 9), false);
+        assert!(!export.opens_new_values());
+        export.add(kv("__etcd_v2/written", value(0), 10), false);
+        assert!(export.opens_new_values());
+        export.add(kv("__etcd_v2//enabled", "true", 11), false);
+        assert!(!export.opens_new_values());
     }
 
     #[test]

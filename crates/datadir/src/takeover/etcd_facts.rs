@@ -60,10 +60,7 @@ impl EtcdFacts {
                 AlarmMember::decode(record.key).is_ok_and(|alarm| alarm.alarm() == AlarmType::Corrupt);
             Ok(())
         })?;
-        let has_auth = match database.bucket(AUTH)? {
-            Some(bucket) => bucket.get(b"authEnabled")?.is_some_and(|value| value == [1]),
-            None => false,
-        };
+        let has_auth = has_auth(&database)?;
         let has_only_v2_auth = with_v2
             && !has_auth
             && EtcdDir::open_unlocked(data_dir, wal_dir)?.v2_store()?.has_authentication();
@@ -92,4 +89,10 @@ impl EtcdFacts {
         let Some(Obstacle { cause, remedy, .. }) = self.obstacles().next() else { return Ok(()) };
         Err(Error::DataDir(format!("{cause}. {}", remedy.trim_end_matches('.'))))
     }
+}
+
+/// Whether the v3 API of a database has authentication.
+pub(super) fn has_auth(database: &Reader<std::fs::File>) -> Result<bool> {
+    let Some(bucket) = database.bucket(AUTH)? else { return Ok(false) };
+    Ok(bucket.get(b"authEnabled")?.is_some_and(|value| value == [1]))
 }

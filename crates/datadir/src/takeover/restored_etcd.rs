@@ -2,7 +2,8 @@
 //!
 //! A snapshot has two things that must not reach etcd as they are:
 //!
-//! - The v2 keys are v3 keys. etcd up to 3.5 needs them in the v2 store, which is in `member/snap/*.snap`.
+//! - The v2 keys are v3 keys. etcd up to 3.5 needs them in the v2 store, which is in `member/snap/*.snap`. They stay
+//!   if that would take their only protection away.
 //! - A NOSPACE alarm of an old member says nothing about etcd's quota, and etcd would never disarm it.
 
 use std::collections::BTreeMap;
@@ -17,6 +18,7 @@ use mvcc::Revision;
 use prost::Message as _;
 use snapshot::buckets::{ALARM, KEY};
 
+use super::etcd_facts::has_auth;
 use crate::MemberRecord;
 use crate::error::{Error, Result};
 use crate::etcd_members::replace_v2_store;
@@ -70,21 +72,19 @@ impl RestoredEtcd {
             }
             Ok(())
         })?;
-        if has_v2_store {
-            let moved = self.fill_v2_store(&database)?;
-            dropped.extend((moved > 0).then(|| ("v2 keys".to_owned(), moved)));
-        }
+        let moved = if has_v2_store { self.fill_v2_store(&database)? } else { 0 };
+        dropped.extend((moved > 0).then(|| ("v2 keys".to_owned(), moved)));
         if !dropped.is_empty() {
             self.rewrite(&database, |bucket, record| match bucket {
                 ALARM => is_stale(record),
-                KEY => has_v2_store && v2_change(record).is_some(),
+                KEY => moved > 0 && v2_change(record).is_some(),
                 _ => false,
             })?;
         }
         Ok(dropped)
     }
 
-    /// Returns the number of records that belong to the v2 API.
+    /// Returns the number of records that have moved.
     fn fill_v2_store(&self, database: &Reader<File>) -> Result<u64> {
         let mut export = v2::Export::default();
         let mut count = 0;
@@ -97,6 +97,13 @@ impl RestoredEtcd {
             }
             Ok(())
         })?;
+        if export.opens_new_values() && has_auth(database)? {
+            tracing::warn!(
+                "the v2 keys stay v3 keys under __etcd_v2/, because only the users of the v3 API protect them, and etcd's v2 \
+                 API ignores those users"
+            );
+            return Ok(0);
+        }
         if count > 0 {
             replace_v2_store(&self.snap, |store| export.into_store(store, revision))?;
         }

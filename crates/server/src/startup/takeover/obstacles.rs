@@ -1,5 +1,6 @@
 //! What keeps a member from taking part. Each text has the cause and the remedy.
 
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use datadir::MemberRecord;
@@ -10,6 +11,7 @@ use super::etcd::{Etcd, EtcdRelease};
 use super::{settings, trial};
 use crate::audit::AuditFile;
 use crate::config::Config;
+use crate::config::url::Url;
 use crate::startup::sole_member::lists_only_others;
 use crate::startup::threads;
 use crate::transport::serve::Capacity;
@@ -42,6 +44,7 @@ pub(super) async fn at_start(
         let checked = etcd.check_flags(&settings::arguments(), settings::named_values);
         let refusal = |flag| format!("etcd rejects {flag}. Change or remove it, and restart this member");
         checked.map_err(refusal)?;
+        check_ports(config)?;
         return match Box::pin(trial::rejection(etcd, config)).await {
             Some(cause) => {
                 Err(format!("etcd rejects its settings: {cause}. Change them, and restart this member"))
@@ -62,6 +65,32 @@ pub(super) async fn at_start(
         format!("etcd-rs could not start: {error}. Correct that, and restart this member")
     })?;
     Ok(restore_tool)
+}
+
+/// Go binds both address families for a wildcard, so etcd cannot listen on another address with that port. The trial has
+/// private ports, and does not show that.
+fn check_ports(config: &Config) -> Result<(), String> {
+    let lists = [
+        &config.listen_client_urls,
+        &config.listen_client_http_urls,
+        &config.listen_peer_urls,
+        &config.listen_metrics_urls,
+    ];
+    let urls = lists.into_iter().flatten().filter_map(|url| Url::parse(url).ok());
+    let urls = Vec::from_iter(urls.filter(|url| !url.scheme().is_unix() && url.port() != 0));
+    let is_wildcard =
+        |url: &&Url| url.host().trim_matches(['[', ']']).parse().is_ok_and(|ip: IpAddr| ip.is_unspecified());
+    for wildcard in urls.iter().filter(is_wildcard).filter(|_| !config.socket_reuse_port) {
+        if let Some(other) =
+            urls.iter().find(|url| url.port() == wildcard.port() && url.host() != wildcard.host())
+        {
+            return Err(format!(
+                "etcd cannot listen on both {wildcard} and {other}. Keep only the first, which serves IPv4 and IPv6 there, and \
+                 restart this member"
+            ));
+        }
+    }
+    Ok(())
 }
 
 /// Repeats the steps of a start that need no data, and that etcd does not have.
@@ -201,6 +230,27 @@ mod tests {
         assert_eq!(distribution(dir.path()), Some("RKE2"));
         assert_eq!(distribution(&dir.path().join("k0s/etcd")), Some("k0s"));
         assert_eq!(distribution(&dir.path().join("k0s/external")), None);
+    }
+
+    /// Regression: etcd exited after the decision, because its first listener had both address families.
+    #[test]
+    fn a_wildcard_must_have_its_port_alone() {
+        let check = |urls: &str| {
+            check_ports(&Config {
+                listen_client_urls: urls.split(',').map(str::to_owned).collect(),
+                ..Config::default()
+            })
+        };
+        for refused in ["http://0.0.0.0:2379,http://[::]:2379", "http://127.0.0.1:2379,http://[::]:2379"] {
+            assert!(check(refused).unwrap_err().contains("cannot listen on both"), "{refused}");
+        }
+        for accepted in [
+            "http://127.0.0.1:2379,http://[::1]:2379",
+            "http://[::]:2379,http://0.0.0.0:4001",
+            "http://0.0.0.0:2379,https://0.0.0.0:2379",
+        ] {
+            assert_eq!(check(accepted), Ok(()), "{accepted}");
+        }
     }
 
     #[test]

@@ -560,8 +560,15 @@ fn compare(own: u64, digests: &BTreeMap<u64, Digest>, names: &Names) -> Result<(
     let Some((id, theirs)) = digests.iter().find(|(_, theirs)| *theirs != ours) else { return Ok(()) };
     let parts: BTreeSet<&str> = ours.keys().chain(theirs.keys()).map(String::as_str).collect();
     let parts: Vec<&str> = parts.into_iter().filter(|part| ours.get(*part) != theirs.get(*part)).collect();
+    // Only a rollback has these parts. All members convert the same snapshot there, so their programs differ.
+    let remedy =
+        if parts.iter().all(|part| ["v2 keys", "alarms"].contains(part)) && ours.contains_key("cluster id") {
+            "Run one release of etcd-rs and of etcd on all members, with the same --v2-deprecation"
+        } else {
+            "Replace the member that differs from the majority"
+        };
     Err(format!(
-        "the data of members {} and {} differs ({}). Replace the member that differs from the majority",
+        "the data of members {} and {} differs ({}). {remedy}",
         names.one(own),
         names.one(*id),
         parts.join(", ")

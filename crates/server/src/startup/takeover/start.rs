@@ -47,6 +47,10 @@ pub(crate) fn run() -> Option<ExitCode> {
         (layout.contents(), config, layout)
     });
     if matches!(start, Ok((Ok(Contents::Data(Store::EtcdRs)), ..))) && settings.target == Ok(Store::EtcdRs) {
+        // A rollback that was killed and then withdrawn may have left a copy of the settings.
+        if let Ok((_, config, _)) = &start {
+            super::trial::clear(&config.data_dir);
+        }
         return None;
     }
     // etcd would fail on this directory with a fatal line.

@@ -22,11 +22,14 @@ use super::{OTHER_WAYS, Report};
 const RECORDS_READ: usize = 50_000;
 
 #[derive(Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent findings")]
 struct Contents {
     facts: EtcdFacts,
     is_full: bool,
     has_patroni: bool,
     has_kubernetes: bool,
+    /// Whether the v3 history has v2 keys that an earlier rollback could not move.
+    has_old_v2_keys: bool,
 }
 
 pub(super) fn examine(config: &Config, metrics: Option<&MemberMetrics>, report: &mut Report) {
@@ -73,6 +76,11 @@ pub(super) fn examine(config: &Config, metrics: Option<&MemberMetrics>, report: 
     if report.member.has_v2_keys {
         let action = "They stay available, and also show under __etcd_v2/ in the v3 API.";
         report.add(Advice, "v2", "the store has keys of the v2 API", action);
+    }
+    if contents.has_old_v2_keys {
+        let text =
+            "an earlier rollback has left keys under __etcd_v2, which would return as keys of the v2 API";
+        report.add(Advice, "v2", text, "Check that you still want them.");
     }
     if contents.has_patroni || v2_root.contains("\"/service\"") {
         let action = "Run `patronictl pause` before the switch and `patronictl resume` after it, or enable failsafe_mode.";
@@ -127,6 +135,7 @@ fn read(config: &Config, with_v2: bool) -> datadir::Result<Contents> {
         let Ok(Some(record)) = cursor.next_record() else { break };
         let KeyValue { key, value, .. } = KeyValue::decode(record.value).unwrap_or_default();
         contents.has_kubernetes |= key.starts_with(b"/registry/");
+        contents.has_old_v2_keys |= key.starts_with(b"__etcd_v2");
         contents.has_patroni |= value.starts_with(b"{\"conn_url\":");
     }
     Ok(contents)

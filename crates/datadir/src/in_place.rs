@@ -116,7 +116,8 @@ fn open_restored(dir: &Path, wal_dir: Option<&Path>, name: &str) -> Result<EtcdD
                  directory aside and put a copy of the leader's in its place. Then convert it";
     }
     Err(refusal(format!(
-        ". {first} with `{command}`, and start with --data-dir={new}. See docs/migration.md"
+        ". {first} with `{command}`, and start with --data-dir={new}. See docs/migration.md. If this member \
+         belongs to a takeover or its rollback, set ETCD_TAKEOVER_FROM instead"
     )))
 }
 

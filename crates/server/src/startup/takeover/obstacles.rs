@@ -184,7 +184,7 @@ pub(super) fn room_for_etcd(bytes: u64, quota: Option<u64>, wal_dir: Option<&Pat
         let enough = (bytes + bytes / 2).next_multiple_of(1 << 20);
         return Err(format!(
             "the data takes {bytes} bytes in etcd's format, which leaves no room in its quota of {quota}. Restart each \
-             member with --quota-backend-bytes={enough} or more, or after a compaction"
+             member with --quota-backend-bytes={enough} or more. Or compact the history, and then restart each member"
         ));
     }
     match wal_dir.and_then(host::free_disk_bytes) {

@@ -74,7 +74,11 @@ pub(super) fn examine(config: &Config, metrics: Option<&MemberMetrics>, report: 
     }
     let v2_root = metrics.map_or("", |metrics| &metrics.v2_root);
     if report.member.has_v2_keys {
-        let action = "They stay available, and also show under __etcd_v2/ in the v3 API.";
+        let action = if contents.facts.has_auth {
+            "Each v2 client then needs the credentials of a v3 user with a permission under __etcd_v2/; see docs/v2-api.md."
+        } else {
+            "They stay available, and also show under __etcd_v2/ in the v3 API."
+        };
         report.add(Advice, "v2", "the store has keys of the v2 API", action);
     }
     if contents.has_old_v2_keys {

@@ -234,10 +234,15 @@ faults! {
     async fn a_member_that_has_just_started_is_reached(cluster, Shape::calm()) {
         let [leader, second, third] = roles(cluster).await;
         report(&cluster[leader], |report| passes(report, "reachability")).await;
-        let losses = |member: &Member| fs::read_to_string(member.log()).unwrap().matches("peer became inactive").count();
-        let before = losses(&cluster[second]);
+        let id = format!("\"{:x}\"", cluster.id(third).await);
         cluster[third].kill();
-        eventually("the failed call", async || (losses(&cluster[second]) > before).then_some(())).await;
+        // The last call may also have failed while the member was starting.
+        eventually("the failed call", async || {
+            let log = fs::read_to_string(cluster[second].log()).unwrap();
+            let last = log.lines().rfind(|line| line.contains("peer became") && line.contains(&id))?;
+            last.contains("peer became inactive").then_some(())
+        })
+        .await;
         cluster.launch(third).await;
         let first = report(&cluster[leader], |_| true).await;
         assert!(!first.to_string().contains("cannot reach"), "{first}");

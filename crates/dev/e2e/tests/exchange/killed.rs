@@ -19,8 +19,10 @@ fn tool(dir: &Path, line: &str) -> Command {
     command
 }
 
+/// The output of a command, up to the number of an export that depends on the clock.
 fn says(dir: &Path, line: &str) -> String {
-    succeeded(&tool(dir, line).output().unwrap())
+    let said = succeeded(&tool(dir, line).output().unwrap());
+    said.split(" --bump-revision").next().unwrap().to_owned()
 }
 
 /// All paths below a directory, with the sizes of the files.

@@ -144,7 +144,7 @@ async fn remove_old_copies(server: &GrpcServer) {
     };
     match blocking(server.member.host, remove).await {
         Ok(Ok(paths)) if !paths.is_empty() => {
-            tracing::warn!(?paths, "removed the superseded copies of the data")
+            tracing::warn!(?paths, "removed the superseded copies of the data");
         }
         Ok(Err(error)) => tracing::warn!(%error, "cannot remove a superseded copy of the data"),
         Ok(Ok(_)) | Err(_) => {}

@@ -387,7 +387,7 @@ impl World {
         let parent = node.parent.as_mut().unwrap();
         match node.work.take() {
             Some(Action::Stop) if fails || node.old.is_empty => {
-                parent.read(Err("the log is unreadable".to_owned()))
+                parent.read(Err("the log is unreadable".to_owned()));
             }
             Some(Action::Stop) => {
                 let log_end = match (self.bug, &node.new) {

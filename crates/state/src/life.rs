@@ -169,7 +169,7 @@ impl Life {
         self.known.read().record.forced_to != 0
     }
 
-    /// The revisions before and after the last raise of a forced start, in an encoded record. Whoever has a revision
+    /// The revisions before and after the last raise of a forced start, in an encoded record. A standby at a revision
     /// between them has writes that the cluster has lost.
     #[must_use]
     pub fn forced_raise(record: &[u8]) -> Option<Range<i64>> {

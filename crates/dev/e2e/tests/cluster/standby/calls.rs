@@ -153,12 +153,12 @@ fn a_standby_notices_changes_of_users_in_a_real_etcd_without_auth_status() {
         }
         let standby = standby_of(&source, &["--standby-user=root:pw", "--election-timeout=500"]).await;
         let is_refused = async |session: &Session| session.kv().put(put("k", "")).await.err();
-        let nobody = Session::anonymous(&standby);
-        assert!(is_refused(&nobody).await.is_none());
+        let without_token = Session::anonymous(&standby);
+        assert!(is_refused(&without_token).await.is_none());
 
         succeeds(&anonymous, "auth enable").await;
         let token = eventually("a login", async || standby.authenticate("ann", "pw").await.ok()).await;
-        assert_eq!(is_refused(&nobody).await.unwrap().message(), "etcdserver: user name is empty");
+        assert_eq!(is_refused(&without_token).await.unwrap().message(), "etcdserver: user name is empty");
         let ann = Session::with_token(&standby, &token);
         assert!(is_refused(&ann).await.is_none());
 
@@ -168,7 +168,8 @@ fn a_standby_notices_changes_of_users_in_a_real_etcd_without_auth_status() {
         assert!(ann.kv().range(get("k")).await.is_err());
 
         succeeds(&admin, "auth disable").await;
-        eventually("an anonymous put", async || is_refused(&nobody).await.is_none().then_some(())).await;
+        eventually("an anonymous put", async || is_refused(&without_token).await.is_none().then_some(()))
+            .await;
     });
 }
 

@@ -75,7 +75,7 @@ pub fn write(
     Ok(())
 }
 
-/// Parsers of JSON refuse unknown fields, so JSON has only those of the version of etcd that a member reports.
+/// Parsers of JSON refuse unknown fields, so JSON has only the fields of the etcd version that a member reports.
 fn is_from_later_etcd(field: &FieldDescriptor) -> bool {
     field.full_name() == "etcdserverpb.ResponseHeader.leader_id"
 }
@@ -89,8 +89,8 @@ fn end(field: Option<&FieldDescriptor>, style: Style, text: &mut Vec<u8>) {
     }
 }
 
-/// Go has a struct around the alternatives of a field. The only one in responses is that of an operation in a
-/// transaction.
+/// Go has a struct around the alternatives of a field. In responses, only an operation of a transaction has
+/// alternatives.
 fn is_wrapped(field: &FieldDescriptor, style: Style) -> bool {
     style != Style::Protobuf && field.containing_oneof().is_some()
 }

@@ -1,8 +1,8 @@
 //! Every error that etcd returns to clients, each defined once.
 //!
-//! Clients identify etcd's errors by their text, so the texts are part of the API. The list is that of etcd
-//! 3.7 (`api/v3rpc/rpctypes/error.go`), with the codes that a client receives. The last three belong to
-//! standbys, which etcd does not have.
+//! Clients identify etcd's errors by their text, so the texts are part of the API. The list follows etcd 3.7
+//! (`api/v3rpc/rpctypes/error.go`), with the codes that a client receives. The last three belong to standbys, which
+//! etcd does not have.
 
 use std::fmt;
 

@@ -1,4 +1,4 @@
-//! How users and roles are stored in the backend. Keys and messages are those of etcd, so that migration
+//! How users and roles are stored in the backend. The keys and messages are the same as in etcd, so that migration
 //! copies them unchanged.
 //!
 //! | table | key | value |

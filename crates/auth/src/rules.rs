@@ -124,8 +124,8 @@ impl Rules {
         if self.enabled { self.identified(identity).map(drop) } else { Ok(()) }
     }
 
-    /// Checks that the identity may see the roles of a user: its own, or with the role root those of any
-    /// user.
+    /// Checks that the identity may see the roles of a user. Each user sees its own roles, and the role root sees
+    /// all.
     ///
     /// # Errors
     /// As [`check_root`](Self::check_root).

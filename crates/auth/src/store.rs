@@ -36,9 +36,9 @@ pub struct AuthStore {
 
 /// What a successful command did.
 enum Outcome {
-    /// It changed users or roles: the auth revision is incremented.
+    /// The request changed users or roles: the auth revision is incremented.
     Changed,
-    /// It changed nothing, or nothing that counts for the auth revision.
+    /// The request changed nothing, or nothing that counts for the auth revision.
     Same,
 }
 
@@ -156,9 +156,9 @@ impl AuthStore {
         })
     }
 
-    /// Changes the password of a user. The hash is that of [`user_add`](Self::user_add); with an empty hash
-    /// no password is accepted any more. A user created without a password stays without one. The caller must
-    /// drop the user's simple tokens.
+    /// Changes the password of a user. The hash has the same format as in [`user_add`](Self::user_add); with an
+    /// empty hash no password is accepted any more. A user created without a password stays without one. The caller
+    /// must drop the user's simple tokens.
     ///
     /// # Errors
     /// [`Error::UserNotFound`]; [`Error::NoPasswordUser`] for a hash that is not base64.

@@ -144,7 +144,7 @@ impl Tokens {
         }
     }
 
-    /// Drops all simple tokens, and ignores those of entries up to `index`: entries that the log replays
+    /// Drops all simple tokens, and ignores the tokens of entries up to `index`: entries that the log replays
     /// after a restart may be old.
     pub fn begin_after(&self, index: u64) {
         if let Provider::Simple(simple) = &self.0 {

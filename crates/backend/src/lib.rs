@@ -237,7 +237,7 @@ pub trait Backend: fmt::Debug + Send + Sync + 'static {
     fn install(&self, dir: &Path) -> Result<Arc<dyn Backend>>;
 
     /// A counter in memory, with which the keyspace detects a second writer. An engine only keeps it, and a wrapper
-    /// passes on that of its engine.
+    /// returns its engine's counter.
     fn keyspace_counter(&self) -> Option<&AtomicU64> {
         None
     }

@@ -27,7 +27,7 @@ pub enum Operation<'a> {
         table: Table,
         /// The key.
         key: &'a [u8],
-        /// Its value.
+        /// The value of the key.
         value: Value<'a>,
     },
     /// Deletes a key if it exists.

@@ -95,7 +95,8 @@ pub(crate) fn furthest<'a>(chains: &[&'a Chain]) -> Result<&'a Chain> {
     let furthest = chains.iter().copied().max_by_key(order).unwrap_or(newest);
     let is_later =
         newest.last_time() - furthest.last_time() > LAG_MILLIS && newest.written > furthest.written;
-    // Within a lineage the revisions never descend, so no clock has a say. That of a directory is the writer's own.
+    // Within a lineage the revisions never descend, so clocks do not matter. A store that is a directory has only
+    // the writer's clock.
     match is_later && !newest.id.has_lineage_of(furthest.id) {
         true => Err(ambiguous("a later chain ends with an earlier revision", &[furthest, newest])),
         false => Ok(furthest),

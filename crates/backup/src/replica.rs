@@ -48,8 +48,8 @@ pub(crate) struct Replica {
     _directory: TempDir,
 }
 
-/// What the observations after a snapshot have shown. Those of two writers are not applied in the order of their times,
-/// so each value has the time of its observation.
+/// What the observations after a snapshot have shown. The observations of two writers are not applied in the order
+/// of their times, so each value has the time of its observation.
 #[derive(Debug)]
 struct Observed {
     snapshot: Name,

@@ -92,7 +92,7 @@ impl Restored {
         Ok(!self.replica.reader().range(&range)?.key_values()?.is_empty())
     }
 
-    /// Compares the keys with a prefix with those of a cluster, and reports each in the order of the keys. Each write is
+    /// Compares the restored keys under a prefix with a cluster's keys, and reports each in key order. Each write is
     /// a transaction of its own, so a call that has failed can be repeated.
     ///
     /// # Errors

@@ -38,7 +38,7 @@ impl SteadyClock {
 /// The objects of a chain that have expired.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Expiry {
-    /// Those that no restore from this snapshot or a later one needs.
+    /// The objects that no restore from this snapshot or a later one needs.
     Before(Name),
     All,
 }

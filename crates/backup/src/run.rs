@@ -103,9 +103,9 @@ impl RunOptions {
 enum SnapshotState {
     /// The next one may be requested at this time.
     Idle(Instant),
-    /// It was requested at this time.
+    /// The snapshot was requested at this time.
     Receiving(Instant),
-    /// It belongs to this chain, and the next one may be requested at this time.
+    /// The snapshot belongs to this chain, and the next snapshot may be requested at this time.
     Saving(ChainId, Instant),
 }
 

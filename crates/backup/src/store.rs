@@ -53,7 +53,8 @@ pub struct Store {
 
 impl Store {
     /// Opens a directory, or `s3://`, `gs://` or `az://` with a bucket and a prefix. The variables `AWS_*`, `GOOGLE_*`
-    /// and `AZURE_*` give credentials and endpoints. Without credentials, requests use those of the cloud's machine.
+    /// and `AZURE_*` give credentials and endpoints. Without credentials, requests use the identity of the cloud
+    /// instance.
     ///
     /// # Errors
     /// The location is invalid, or the directory does not exist.

@@ -144,7 +144,7 @@ impl Saved {
         Ok(self.backup.restore(&options).await?.point().revision)
     }
 
-    /// Restores a target, checks that the state is that of the history, and returns its revision.
+    /// Restores a target, checks that the state matches the history, and returns its revision.
     async fn revision(&self, history: &History, target: Target) -> Result<i64> {
         let restored = self.restore(target).await?;
         let revision = restored.point().revision;

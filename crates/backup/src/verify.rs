@@ -17,7 +17,7 @@ const REPEATS_MAX: usize = 3;
 pub struct Verified {
     /// The number of objects.
     pub objects: usize,
-    /// Their size.
+    /// The total size of the objects.
     pub bytes: u64,
     /// How often a replay had the `HashKV` that the source had reported.
     pub hashes: usize,

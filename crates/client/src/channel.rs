@@ -179,7 +179,7 @@ impl Connection {
         })
     }
 
-    /// Opens a connection to an endpoint that is not among those of the options.
+    /// Opens a connection to an endpoint that the options do not list.
     pub(crate) fn to(endpoint: &str, options: &ConnectOptions) -> Result<Self> {
         Self::open(&Arc::new(Dialer::new(&options.clone().with_endpoints([endpoint]))?), endpoint, options)
     }

@@ -70,8 +70,8 @@ impl Client {
     /// ```
     ///
     /// End the prefix with a separator, because `shop` also contains the keys of `shop2`. A namespace is no access control.
-    /// Revisions, lease ids, compactions, snapshots, the permissions of roles and the [`transport`](Self::transport) are
-    /// those of the whole cluster.
+    /// Revisions, lease ids, compactions, snapshots, the permissions of roles and the
+    /// [`transport`](Self::transport) belong to the whole cluster.
     #[must_use]
     pub fn namespace(&self, prefix: impl Into<Bytes>) -> Self {
         Self { namespace: self.namespace.join(prefix.into()), ..self.clone() }

@@ -9,7 +9,7 @@ use crate::retry::Repeat;
 use crate::{Client, Result};
 
 impl Client {
-    /// Makes a unary call with an encoded request, and returns the encoded response. `path` is that of the method, such
+    /// Makes a unary call with an encoded request, and returns the encoded response. `path` names the method, such
     /// as `/etcdserverpb.KV/Put`. The call is treated as a write: it is repeated only if it had no effect.
     ///
     /// # Errors

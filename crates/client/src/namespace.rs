@@ -1,4 +1,4 @@
-//! Puts a prefix before all keys of requests, and removes it from those of responses. The gRPC proxy uses this, too.
+//! Puts a prefix before all keys of requests, and removes it from the keys of responses. The gRPC proxy uses this, too.
 
 use std::any::Any;
 
@@ -129,7 +129,7 @@ impl Namespace {
             set.quota.iter_mut().for_each(|quota| self.put_before(&mut quota.prefix));
         });
         payload.rule(&[Method::SetLimits], |set: &mut SetLimitsRequest| {
-            // A missing quota stands for all keys, which are those of the namespace.
+            // A missing quota stands for all keys of the namespace.
             self.put_before(&mut set.limits.get_or_insert_default().quota.get_or_insert_default().prefix);
         });
         payload.rule(&[Method::RemoveQuota], |remove: &mut RemoveQuotaRequest| {

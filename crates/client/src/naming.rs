@@ -21,7 +21,7 @@
 //! # Ok(()) }
 //! ```
 //!
-//! The keys are those of Go's `client/v3/naming`: a program in Go finds these servers through the target
+//! The keys are the same as in Go's `client/v3/naming`: a program in Go finds these servers through the target
 //! `etcd:///greeter`, and the other way around.
 
 mod channel;

@@ -45,7 +45,7 @@ impl Client {
         }
     }
 
-    /// Like [`disarm`](Self::disarm), but also lifts the fence of a cluster that has taken over. That cluster must not
+    /// Like [`disarm`](Self::disarm), but also lifts the fence of a cluster that was promoted. That cluster must not
     /// take writes any more.
     pub async fn force_disarm(&self, member: MemberId, alarm: AlarmType) -> Result<AlarmResponse> {
         match self.disarm(member, alarm).await {

@@ -63,8 +63,8 @@ impl Client {
     }
 }
 
-/// A transaction. If all comparisons of `when` are true, the operations of `then` run, otherwise those of
-/// `otherwise`.
+/// A transaction. If all comparisons of `when` are true, the operations of `then` run. If not, the operations of
+/// `otherwise` run.
 #[derive(Clone, Debug, Default, PartialEq)]
 #[must_use]
 pub struct Txn {

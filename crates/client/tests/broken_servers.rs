@@ -499,7 +499,7 @@ async fn a_grown_page_that_only_exceeds_the_budget_is_read_once() {
     assert!(largest > 1_000_000, "{largest}");
 }
 
-/// The limit is that of the client, or of the server.
+/// Either the client or the server limits the size of a message.
 #[tokio::test]
 async fn a_grown_page_that_meets_huge_values_is_read_again_in_small_ones() {
     const LIMIT: usize = 200_000;

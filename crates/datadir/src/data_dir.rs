@@ -586,8 +586,7 @@ mod tests {
         }
     }
 
-    /// With `--wal-dir=DATA-DIR/member/wal` a member did not start a second time: it took its own log for
-    /// that of an etcd.
+    /// With `--wal-dir=DATA-DIR/member/wal` a member did not start a second time: it took its own log for etcd's log.
     #[test]
     fn the_log_may_be_in_member_wal() {
         let dir = tempfile::tempdir().unwrap();

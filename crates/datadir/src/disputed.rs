@@ -51,7 +51,7 @@ pub(crate) fn describe(
         _ => return None,
     };
     // Early releases of 3.4 store a change of users without its position. Applying the change a second time
-    // raises the auth revision above that of the requests after it.
+    // raises the auth revision above the auth revision of the later requests.
     let is_outdated =
         matches!(permitted, Err(Error::AuthOldRevision)) && request.auth_revision >= stored_revision;
     is_outdated.then_some("a write that was concurrent with a change of users or roles")
@@ -132,8 +132,8 @@ mod tests {
         Command::Txn(with(op).encode_to_vec().into())
     }
 
-    /// Whether a request is disputed. Its auth revision is `age` below the current one, and that of the
-    /// database is `replayed` below it.
+    /// Whether a request is disputed. Its auth revision is `age` below the current one, and the database's auth
+    /// revision is `replayed` below it.
     fn is_disputed(member: &StateMachine, user: &str, command: Command, (age, replayed): (u64, u64)) -> bool {
         let revision = member.state().users.rules().revision();
         let (username, auth_revision) = (user.to_owned(), revision - age);

@@ -288,7 +288,7 @@ fn listed(database: &Reader<File>) -> Result<Vec<MemberRecord>> {
     Ok(members)
 }
 
-/// Returns the membership as of the last entry that is known to be committed, from that of the snapshot.
+/// Returns the membership as of the last entry that is known to be committed, starting with the snapshot's membership.
 fn members(mut members: Members, log_dir: &Path, database: &Reader<File>, applied: u64) -> Result<Members> {
     let known = ever_known(database)?;
     let mut entries = LogEntries::open(log_dir, members.index, applied)?;

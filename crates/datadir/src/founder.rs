@@ -113,7 +113,7 @@ impl Founder {
     ///
     /// The entry does not exist and is never sent. It includes the revision, the number of keys and `migrated`,
     /// which a migration derives from the last entry of etcd's log and the initial members. So the rolling hashes of
-    /// initial members with different states differ from the start, also from those of empty members.
+    /// initial members with different states differ from the start, and they differ from the hashes of empty members.
     pub(crate) fn precede(
         &self,
         backend: &dyn Backend,

@@ -26,7 +26,7 @@ use crate::{Founder, Identity, MemberRecord, Origin, RestoreOptions, data_dir, r
 pub(crate) const ORIGINAL: &str = "etcdutl";
 
 /// Converts `dir` if etcd's `snapshot restore` has written it, and keeps the original. Does nothing if `dir` has no data
-/// of etcd. `name` is the member's `--name`, and `incarnation` is that of a [`Founder`].
+/// of etcd. `name` is the member's `--name`, and `incarnation` has the same meaning as in [`Founder`].
 ///
 /// # Errors
 /// etcd has run on the directory, or the conversion has failed. etcd's files are unchanged.

@@ -4,10 +4,10 @@
 //! |---|---|
 //! | [`DataDir`] | the layout, lock and format version of a member's directory |
 //! | [`restore()`], [`verify_snapshot`] | creates a directory from a snapshot; checks a snapshot |
-//! | [`Migration`] | creates a directory from that of a stopped etcd |
+//! | [`Migration`] | creates a directory from the directory of a stopped etcd |
 //! | [`standby`] | creates the state of a standby from a snapshot of its source |
 //! | [`StoppedMember`] | reads the directory of a stopped etcd-rs |
-//! | [`takeover`] | replaces the data of etcd by that of etcd-rs in the same directory, or the reverse |
+//! | [`takeover`] | replaces etcd's data by etcd-rs's data in the same directory, or the reverse |
 //! | [`write_snapshot`] | writes a state in etcd's format |
 //!
 //! Logs are replayed by the [state machine](StateMachine) of the server, so no member is started.

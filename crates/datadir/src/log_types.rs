@@ -1,4 +1,4 @@
-//! Converts between the types of the log and those of the state machine, which do not know each other.
+//! Converts between the types of the log and the types of the state machine, which do not know each other.
 
 use raftlog::{Applied, Entry, LogId};
 use state::AppliedMeta;

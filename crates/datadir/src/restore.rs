@@ -45,7 +45,7 @@ pub struct RestoreOptions {
     /// `None` keeps the history.
     pub bump_revision: Option<i64>,
     /// Unless this is empty, only the keys with these prefixes are restored, with their history and leases. The revision,
-    /// users and roles are those of the whole snapshot.
+    /// users and roles come from the whole snapshot.
     pub prefixes: Vec<Vec<u8>>,
 }
 

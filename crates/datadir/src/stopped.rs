@@ -165,7 +165,7 @@ impl StoppedMember {
         &self.reader
     }
 
-    /// Whether the member has stopped because its data differs from that of the majority.
+    /// Whether the member has stopped because its data differs from the majority's data.
     #[must_use]
     pub fn has_diverged(&self) -> bool {
         self.has_diverged

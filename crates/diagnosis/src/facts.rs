@@ -89,7 +89,7 @@ pub struct SurveyedMember {
     pub lag: Option<f64>,
     /// The members whose data differs from its own, each with the evidence.
     pub differences: Option<BTreeMap<u64, String>>,
-    /// Its wall clock in seconds since 1970, read within two seconds of the other members' clocks.
+    /// The member's wall clock in seconds since 1970, read within two seconds of the other members' clocks.
     pub clock: Option<i64>,
     pub facts: MemberFacts,
     /// Why the facts of a check are missing or incomplete.
@@ -104,9 +104,9 @@ pub enum Presence {
     Responds,
     /// With the last error.
     Unreachable(String),
-    /// It responds to a small message, while large ones time out. With the last error.
+    /// The member responds to a small message, while large ones time out. The text is the last error.
     OnlySmallMessages(String),
-    /// It runs, but has not opened its log. With what it waits for.
+    /// The member runs, but has not opened its log. The text says what it waits for.
     Starting(String),
 }
 
@@ -229,7 +229,7 @@ pub struct CpuTime {
 pub struct Watchers {
     pub count: f64,
     pub streams: f64,
-    /// Those that were recently cancelled for a compacted revision.
+    /// The watchers that were recently cancelled for a compacted revision.
     pub compacted: Option<f64>,
 }
 
@@ -264,9 +264,9 @@ impl Latency {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Fsyncs {
     pub latency: Latency,
-    /// Those of the last minute that took over [`STALL_SECONDS`].
+    /// The number of fsyncs in the last minute that took over [`STALL_SECONDS`].
     pub stalls: f64,
-    /// The age of the one in progress.
+    /// The age of the fsync in progress.
     pub current_seconds: f64,
 }
 

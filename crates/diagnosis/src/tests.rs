@@ -9,7 +9,8 @@ use serde_json::Value;
 use crate::rules::RULES;
 use crate::{ClusterFacts, MemberFacts, OUTSIDE, Presence, Scrape, SurveyedMember, add_missing, diagnose};
 
-/// The members a, b and c. `changes` has words `PATH=JSON`, which replace facts of b, or with a `*` those of all.
+/// The members a, b and c. `changes` has words `PATH=JSON`, which replace facts of b, or with a `*` the facts of
+/// all members.
 fn cluster(changes: &str) -> ClusterFacts {
     let member = |(id, name): (u64, &str)| {
         // Released members send these names.

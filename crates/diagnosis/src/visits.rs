@@ -35,7 +35,7 @@ pub enum Obstacle {
 pub struct Responder {
     pub cluster_id: u64,
     pub member_id: u64,
-    /// Its member list; empty from a proxy.
+    /// The endpoint's member list; empty from a proxy.
     pub members: Vec<Member>,
     /// The start of its process, in seconds since 1970.
     pub started: Option<f64>,

@@ -9,7 +9,7 @@
 //!
 //! The commit is still atomic. No reader looks beyond the committed revision. A crash leaves a prefix of the batches, and
 //! the next start then finds the mark and removes those tombstones. It removes the mark last, so it may crash, too.
-//! The records are the same as those of a small delete, so members with different limits keep equal hashes.
+//! A small delete writes the same records, so members with different limits keep equal hashes.
 
 use backend::{Backend, Table, WriteTx};
 

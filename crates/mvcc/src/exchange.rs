@@ -55,7 +55,7 @@ impl<'a> Export<'a> {
         })
     }
 
-    /// The revision of the store. It may be above that of the last record, as after an import of some keys.
+    /// The revision of the store. It may be above the last record's revision, as after an import of some keys.
     #[must_use]
     pub const fn revision(&self) -> i64 {
         self.revision

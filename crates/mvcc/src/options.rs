@@ -21,7 +21,7 @@ pub struct KeyMeta {
     pub value_size: usize,
 }
 
-/// A range request. The fields mean the same as those of etcd's `RangeRequest`.
+/// A range request. The fields mean the same as in etcd's `RangeRequest`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct RangeOptions {

@@ -139,7 +139,7 @@ impl Reader {
         let keys = tree.iter(looked_at.start).take(looked_at.len());
         let (all, largest) =
             keys.map(weight).fold((0, 0), |(all, largest), one| (all + one, one.max(largest)));
-        // All keys but those of the limit are loaded only to sort by value.
+        // Only a sort by value loads the keys beyond the limit.
         if by_value { all } else { all.min(largest.saturating_mul(options.returned_max() as u64)) }
     }
 

@@ -1,7 +1,7 @@
 //! Keeps the messages of live keys in memory, so that lists and watches need not read the backend.
 //!
-//! A committed record never changes, and a replaced keyspace has another cache. So a message in the cache is always
-//! that of the backend, however late it arrives. Hashes, exports and the history do not use the cache.
+//! A committed record never changes, and a replaced keyspace has another cache. So a message in the cache always
+//! equals the backend's record, however late it arrives. Hashes, exports and the history do not use the cache.
 //!
 //! A put makes room for itself: superseded messages go first, then the oldest ones. A read only uses free room, so that a
 //! list of a large store evicts nothing.
@@ -196,7 +196,7 @@ impl ValueCache {
         self.shards[(((mixed >> 32) * SHARDS as u64) >> 32) as usize].lock()
     }
 
-    /// Only the reads of ranges keep a value hot. Those of writes and watches would do so whenever it is updated.
+    /// Only the reads of ranges keep a value hot. The reads of writes and watches would do so whenever it is updated.
     fn get(&self, revision: Revision, is_range: bool) -> Option<Bytes> {
         let mut shard = self.shard(revision);
         let found = if is_range {
@@ -427,7 +427,7 @@ mod tests {
         assert!(store.reader().cache_stats().bytes < SUPERSEDED_BYTES_MAX + BUDGET);
     }
 
-    /// A store whose cache has room for one cold value, which is that of `z`, and for three hot ones.
+    /// A store whose cache has room for one cold value and three hot values. The cold value belongs to `z`.
     fn with_hot_set(keys: &str) -> Store {
         let mut store = Store::open_with_cache(Arc::new(MemBackend::new()), 1300 + BUDGET).unwrap();
         store.reader().limit_cold_values(1300);

@@ -64,7 +64,7 @@ pub struct WriteTxn<'a> {
 pub struct Deleted {
     /// The key.
     pub key: Bytes,
-    /// Its metadata before the delete.
+    /// The key's metadata before the delete.
     pub previous: KeyMeta,
 }
 
@@ -112,7 +112,7 @@ impl<'a> WriteTxn<'a> {
         }
     }
 
-    /// The revision of the last finished request that changed something, including those of this transaction.
+    /// The revision of the last finished request that changed something, including the requests of this transaction.
     #[must_use]
     pub fn revision(&self) -> i64 {
         self.state.revision

@@ -1,4 +1,4 @@
-//! What the proxy serves over plain HTTP: health and metrics, its own and those of the members.
+//! What the proxy serves over plain HTTP: the health and the metrics of itself and of the members.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

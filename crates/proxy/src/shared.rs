@@ -82,7 +82,7 @@ impl<K: Clone + Eq + Hash> Shared<K> {
         };
         let answer = call.await;
         let mut entries = self.entries.lock();
-        // After a long call, the entry may be that of the next one.
+        // After a long call, the entry may already belong to the next call.
         if !is_shared && let Some(entry) = entries.get_mut(&key).filter(|entry| entry.since == now) {
             match &answer {
                 // A copy has no spare capacity.

@@ -497,7 +497,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let (meta, value) = (Meta::Vote, record::encode_vote(vote));
         if vote.committed && before == Some(Vote { committed: false, ..*vote }) {
             // The candidate has won. Raft needs only term and candidate on disk, and both are there. No entry was
-            // appended since, and those of this leader are written after this.
+            // appended since, and this leader's entries are written after this record.
             shared.queue.push_for_later(Step::Meta { meta, value, done: oneshot::channel().0 });
         } else {
             shared.save(meta, value).await.map_err(io::Error::other)?;

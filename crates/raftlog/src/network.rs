@@ -88,8 +88,8 @@ pub(crate) struct Network {
     pub(crate) confirm_timeout: Duration,
     /// The directory in which snapshots are written before they are sent.
     pub(crate) snapshot_dir: PathBuf,
-    /// The number of the next snapshot to send. Each has a directory of its own, because that of the previous one
-    /// may still be in use.
+    /// The number of the next snapshot to send. Each has a directory of its own, because the previous snapshot's
+    /// directory may still be in use.
     pub(crate) next_snapshot: Arc<AtomicU64>,
     pub(crate) lag: Arc<Lag>,
     pub(crate) clock: Arc<LeaderClock>,

@@ -87,7 +87,7 @@ impl Alarms {
         self.list(AlarmType::Corrupt).iter().filter_map(Fence::of).collect()
     }
 
-    /// Whether a standby of this cluster may have taken over. Then the keys and leases here may be out of date.
+    /// Whether a standby of this cluster may have been promoted. Then the keys and leases here may be out of date.
     pub fn is_superseded(&self) -> bool {
         self.is_superseded.load(Ordering::SeqCst)
     }
@@ -101,7 +101,7 @@ impl Alarms {
         });
     }
 
-    /// All alarms, or those of one type.
+    /// All alarms, or the alarms of one type.
     pub fn list(&self, only: impl Into<i32>) -> Vec<AlarmMember> {
         let only = only.into();
         self.raised

@@ -9,7 +9,7 @@ use prost::Message as _;
 
 use crate::request_counts;
 
-/// The request that made the revisions after those of the previous cause.
+/// The request that made the revisions since the previous cause.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct Cause {
@@ -27,7 +27,7 @@ pub struct Cause {
 #[derive(Default)]
 pub(crate) struct Causes {
     found: RefCell<Vec<Cause>>,
-    /// Those of the next requests of the entry.
+    /// The senders of the next requests of the entry.
     senders: std::vec::IntoIter<RequestAuthor>,
     /// The request that is being applied, with the revision before it.
     current: Cause,

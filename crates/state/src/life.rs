@@ -1,8 +1,8 @@
 //! Tells the lives of a cluster apart.
 //!
-//! A cluster that is restored, or founded again, has the ids of the old one, as in etcd. So each new data directory
-//! gets a random number, its *incarnation*. The log stores it, and the member publishes it into the replicated state.
-//! A life is identified by the incarnations of its members, and by the state with which it started:
+//! A cluster that is restored, or bootstrapped again, has the ids of the old one, as in etcd. So each new data
+//! directory gets a random number, its *incarnation*. The log stores it, and the member publishes it into the
+//! replicated state. A life is identified by the incarnations of its members, and by the state with which it started:
 //!
 //! ```text
 //! old life       start 0      a: 17   b: 52   c: 33
@@ -38,7 +38,7 @@ struct LifeRecord {
     /// joins and has no state yet.
     #[prost(fixed64, optional, tag = "1")]
     start: Option<u64>,
-    /// The incarnation of each member, by id. The state also keeps those of removed members.
+    /// The incarnation of each member, by id. The state also keeps the incarnations of removed members.
     #[prost(btree_map = "fixed64, fixed64", tag = "2")]
     incarnations: BTreeMap<u64, u64>,
     /// The last member that was started with `--force-new-cluster`, and the random number of that start.

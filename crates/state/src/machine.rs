@@ -37,7 +37,7 @@ pub struct Options {
     pub quota_bytes: Option<u64>,
     /// The budget of the [value cache](Store::open_with_cache).
     pub value_cache_bytes: usize,
-    /// A state is not loaded if its [keys](ReplicatedState::key_memory_bytes) and those of the state before it need more
+    /// A state is not loaded if its [keys](ReplicatedState::key_memory_bytes) and the previous state's keys need more
     /// memory than this.
     pub key_bytes_max: usize,
     /// A batch ends when it takes about this much memory. Larger deletes are [written in parts](Outcome::bulk_deleted).

@@ -57,7 +57,7 @@ impl AppliedMeta {
     /// As [`open`](Self::open).
     pub fn load(view: &dyn ReadTx) -> Result<Self, Fatal> {
         let Some(record) = view.get(Table::Meta, APPLIED_KEY)? else { return Ok(Self::default()) };
-        // Records of older versions have 24 bytes: they lack the last comparison index and its hash. Those of
+        // Records of older versions have 24 bytes: they lack the last comparison index and its hash. The records of
         // states with features have 48, which older versions refuse.
         if ![24, 40, 48].contains(&record.len()) {
             return Err(Fatal::Undecodable(format!(

@@ -58,7 +58,7 @@ pub fn put_cost(key: &[u8], value: &[u8]) -> u64 {
     PUT_OVERHEAD + (key.len() + value.len()) as u64
 }
 
-/// The estimated size of a transaction, in bytes: that of its larger branch.
+/// The estimated size of a transaction, in bytes: the size of its larger branch.
 pub fn txn_cost(txn: &TxnRequest) -> u64 {
     let branch = |ops: &[api::etcdserverpb::RequestOp]| -> u64 {
         ops.iter()

@@ -50,7 +50,7 @@ pub struct Standby {
     former: RwLock<StandbyRecord>,
     /// Held only briefly.
     notes: RwLock<SourceNotes>,
-    /// Whether the phase is that of a standby. Each write and each linearizable read asks for it.
+    /// Whether the cluster is a standby in this phase. Each write and each linearizable read asks for it.
     is_active: AtomicBool,
 }
 
@@ -113,7 +113,7 @@ impl Standby {
         if notes.generation == generation { notes.clone() } else { SourceNotes::default() }
     }
 
-    /// The source from which the primary of this generation has taken over, until `standby forget`.
+    /// The source that this generation's primary followed before its promotion, until `standby forget`.
     pub fn old_source(&self, generation: u64) -> Option<StandbySource> {
         if self.notes(generation).is_forgotten {
             return None;
@@ -164,11 +164,11 @@ pub(crate) const fn begins_batch(step: &Step) -> bool {
     matches!(step, Step::Users(_) | Step::Promote(_) | Step::Force(_))
 }
 
-/// A CORRUPT alarm that stops the writes of a cluster, etcd or etcd-rs, so that another cluster can take them over.
+/// A CORRUPT alarm that stops the writes of a cluster, etcd or etcd-rs, so that its standby can be promoted.
 /// NOSPACE would not do, because it lets deletes, compactions and the expiry of leases continue.
 ///
-/// An alarm has a member id, which may be any number. That of a fence is `fe4ced` or `fe4cee`, six digits of the tag and
-/// four of the number.
+/// An alarm has a member id, which may be any number. In hexadecimal, a fence's member id is `fe4ced` or `fe4cee`,
+/// six digits of the tag and four of the number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Fence {
@@ -202,7 +202,7 @@ impl Fence {
         Self { kind, tag: record.tag, number: record.fences }
     }
 
-    /// The fence by which the cluster with this tag tells its old source that it has taken over.
+    /// The fence by which the cluster with this tag tells its old source that it was promoted.
     #[must_use]
     pub const fn seal(tag: u32) -> Self {
         Self { kind: FenceKind::Promotion, tag, number: 0 }

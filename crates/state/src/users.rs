@@ -49,7 +49,7 @@ impl Users {
         Ok(())
     }
 
-    /// Replaces all users, roles and settings by those of the source of a standby. As at the source, a user keeps its
+    /// Replaces all users, roles and settings by copies from the standby's source. As at the source, a user keeps its
     /// tokens unless it was deleted, its password has changed, or authentication is disabled.
     ///
     /// # Errors

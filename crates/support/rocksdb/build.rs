@@ -56,8 +56,9 @@ const SYNCS: &str = "rocksdb/env/io_posix.cc";
 /// The changes to RocksDB's sources: a file, its text, and the replacement. They affect only performance.
 const PATCHES: [(&str, &str, &str); 2] = [
     // With a limit of open files, RocksDB counts the tombstones of only 20 files after each compaction and at the start, and
-    // never those of the others. The backend needs these counts: without them, each compaction of the history rewrites most of a
-    // store of over 2.5 GB. So the limit applies only to the last level, which has most files and no tombstones.
+    // never the tombstones of the other files. The backend needs these counts: without them, each compaction of the
+    // history rewrites most of a store of over 2.5 GB. So the limit applies only to the last level, which has most
+    // files and no tombstones.
     (
         "rocksdb/db/version_set.cc",
         "++init_count >= kMaxInitCount",

@@ -13,9 +13,9 @@
 //! more read fetches the values of all of them, without a scan. They all continue at the end of the chunk, and share the
 //! next read.
 //!
-//! Only watchers that have lacked a value share cold reads, and only with those of the same [density](crate::density). A
-//! watcher that needs no more values leaves them again. Replays that read their values apart still share the
-//! [scan](crate::scan) of a chunk.
+//! Only watchers that have lacked a value share cold reads, and only with watchers of the same
+//! [density](crate::density). A watcher that needs no more values leaves them again. Replays that read their values
+//! apart still share the [scan](crate::scan) of a chunk.
 //!
 //! **Safety.** A result may arrive at any time. History never changes, each watcher is in one queue or one read at most, and it
 //! gets only the published revisions from its next one on. A shared scan is like a late result: it covers only the revisions that

@@ -324,7 +324,7 @@ impl Hub {
     }
 
     /// The ranges of the watchers, each given as the key and the end of a request. If there are more than
-    /// `max`, they are those of watchers at even distances.
+    /// `max`, the result is an evenly spaced sample.
     #[must_use]
     pub fn ranges(&self, max: usize) -> Vec<(Bytes, Bytes)> {
         let distance = self.watchers.len().div_ceil(max.max(1)).max(1);

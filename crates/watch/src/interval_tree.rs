@@ -175,7 +175,7 @@ impl<V: Copy> IntervalTree<V> {
         (Some(self.balance(at)), removed)
     }
 
-    /// Joins two trees; all ranges of the right one are after those of the left one.
+    /// Joins two trees; all ranges of the right tree are after the ranges of the left tree.
     fn join(&mut self, left: Link, right: Link) -> Link {
         let Some(right) = right else { return left };
         let (rest, first) = self.take_first(right);

@@ -8,7 +8,8 @@
 //! revision. So it must follow their events up to that revision, and precede all later ones. If a watcher waits for a
 //! read, the stream therefore gets a [`Hold`].
 //!
-//! The revisions that a watcher is told never decrease: each is the published one, or that of its stream's hold.
+//! The revisions that a watcher is told never decrease: each is the published revision, or the revision of its
+//! stream's hold.
 
 use std::collections::BTreeSet;
 

@@ -42,7 +42,7 @@ pub(crate) struct Need {
     /// Whether it is [replaying](crate::watcher::Watcher::is_replaying). Large reads take too much memory to have further
     /// queues for that.
     pub(crate) is_replay: bool,
-    /// It divides only the cold reads that are not large.
+    /// The density divides only the cold reads that are not large.
     pub(crate) density: Density,
 }
 
@@ -94,9 +94,9 @@ pub(crate) struct ReadQueue {
 
 /// A read that may start.
 pub(crate) struct Turn {
-    /// Its watchers with their next revisions, in order. There is at least one.
+    /// The watchers of the read with their next revisions, in order. There is at least one.
     pub(crate) watchers: Vec<(i64, usize)>,
-    /// Their chunk, if it needs no scan.
+    /// The watchers' chunk, if it needs no scan.
     pub(crate) history: Option<History>,
 }
 

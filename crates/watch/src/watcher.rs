@@ -137,7 +137,7 @@ impl State {
 pub(crate) struct Watcher {
     /// The index of its stream.
     pub(crate) stream: usize,
-    /// Its id on that stream.
+    /// The watcher's id on that stream.
     pub(crate) id: i64,
     pub(crate) id_field: WatchIdField,
     pub(crate) span: Span,

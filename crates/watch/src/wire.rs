@@ -8,7 +8,7 @@
 //! ```
 //!
 //! The concatenation of a protobuf message's fields is the message, so a response is sent part by part. Field
-//! numbers are those of `proto/rpc.proto`; the tests decode with prost.
+//! numbers come from `proto/rpc.proto`; the tests decode with prost.
 
 use api::{ClusterId, MemberId};
 

@@ -75,7 +75,7 @@ impl Generation {
         Ok(Self::new(root, number))
     }
 
-    /// Checks that this generation, which has no database, is that of a new directory. Every later
+    /// Checks that this generation, which has no database, belongs to a new directory. Every later
     /// generation has a database before it becomes current, and generation 0 loses its own only after that.
     pub(super) fn check_new(&self) -> Result<()> {
         if self.number > 0 {

@@ -21,12 +21,12 @@ const MIB: usize = 1 << 20;
 const FILE_BYTES: u64 = 64 << 20;
 /// The write rate limit of flushes and compactions together, which share the disk with the syncs of the log.
 const BACKGROUND_BYTES_PER_SECOND: i64 = 256 << 20;
-/// The limiter grants the bytes of this time at once. Those of RocksDB's 100 ms are a whole flush.
+/// The limiter grants the bytes of this period at once. RocksDB's default of 100 ms would grant a whole flush.
 const REFILL_MICROS: i64 = 10_000;
 
 /// The lowest limit of open files that RocksDB accepts.
 const OPEN_FILES_MIN: u64 = 20;
-/// Enough to keep all files of 100 GB open. Those of flushes are a quarter of [`FILE_BYTES`].
+/// Enough to keep all files of 100 GB open. A flushed file is a quarter of [`FILE_BYTES`].
 const OPEN_FILES_MAX: u64 = 8192;
 
 /// The number of table files that a [`DiskBackend`](super::DiskBackend) keeps open: an eighth of the file
@@ -72,7 +72,7 @@ pub(super) struct Levels {
 }
 
 impl Levels {
-    /// The size of the first level and that of a step together stay within the workspace.
+    /// The first level and one compaction step together fit into the compaction headroom.
     pub(super) const PLAIN: Self = Self {
         file_bytes: FILE_BYTES,
         base_bytes: 4 * FILE_BYTES,

@@ -242,7 +242,8 @@ mod tests {
         }
     }
 
-    /// Regression: RocksDB counted those of 20 files. The other files looked like new records, and were merged each round.
+    /// Regression: RocksDB counted the tombstones of only 20 files. The other files looked like new records, and
+    /// were merged each round.
     #[test]
     fn the_tombstones_of_many_files_are_counted_also_after_a_restart() {
         let (dir, files, records) = (tempfile::tempdir().unwrap(), 30, 300);

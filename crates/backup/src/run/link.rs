@@ -40,7 +40,7 @@ pub(super) enum Origin {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Predecessor {
     pub(super) chain: ChainId,
-    /// Its last revision with the time, unless the source may have another history now.
+    /// The last revision of the chain and its time, unless the source may have another history now.
     pub(super) end: Option<(i64, i64)>,
 }
 

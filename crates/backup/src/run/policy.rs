@@ -1,7 +1,7 @@
 //! What belongs to the backup, not to one command line: the encryption and the retention.
 //!
-//! Each segment records the retention. A process that was not given one takes that of the newest segment. While it runs, a
-//! process only ever takes a longer retention from another process.
+//! Each segment records the retention. A process that was not given a retention takes it from the newest segment.
+//! While it runs, a process only ever takes a longer retention from another process.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -85,7 +85,8 @@ impl Policy {
         }
     }
 
-    /// Returns to the retention that the source's cluster records, if the newest chain is that of a copy with a shorter one.
+    /// Returns to the retention that the source's cluster records, if the newest chain belongs to a copy with a
+    /// shorter retention.
     pub(super) fn consider_source(&self, cluster: u64, monitor: &Monitor) {
         let Some(&recorded) = self.recorded.get(&cluster) else { return };
         let mut own = self.retention.lock();

@@ -1,4 +1,4 @@
-//! Trusts the certificates in `AWS_CA_BUNDLE`, beside those of the system, and follows their renewal.
+//! Trusts the certificates in `AWS_CA_BUNDLE`, in addition to the system's CAs, and follows their renewal.
 //!
 //! rustls refuses a server that presents the certificate of a CA, even a trusted one. But `openssl req -x509` creates
 //! such certificates, so these servers are verified as the members of a cluster are.

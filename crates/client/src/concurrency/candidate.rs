@@ -1,7 +1,7 @@
 //! A session's key in the queue for a lock or an election.
 //!
 //! The session with the oldest key is first. Each of the others waits until the key created just before its
-//! own is deleted. So each deletion wakes one waiter, and the order is that of creation.
+//! own is deleted. So each deletion wakes one waiter, and the waiters proceed in the order of their keys' creation.
 //!
 //! The calls of a session for the same name share one key, as in Go. A call that must exclude the other calls of
 //! its session uses a key with a unique name instead. [`Keys`] deletes the keys.

@@ -171,7 +171,7 @@ impl Pages {
         self.client.core.options.max_recv_bytes.unwrap_or(usize::MAX)
     }
 
-    /// Chooses the size of the next page, assuming that its values are like those of this page.
+    /// Chooses the size of the next page, assuming that its values are as large as the values of this page.
     fn resize(&mut self, page: &RangeResponse) {
         let Some(budget) = self.budget else { return };
         self.count = self.count.max(page.count);

@@ -58,7 +58,7 @@ impl Queue {
     /// Any of [`Error`]. After [`Code::Unavailable`](crate::Code::Unavailable) or
     /// [`Error::DeadlineExceeded`] an item may have been removed without being returned.
     pub async fn dequeue(&self) -> Result<Bytes> {
-        // Go's recipe reads all keys that begin with the name, and so takes the items of `jobs2` for those of
+        // Go's recipe reads all keys that begin with the name, and so takes the items of `jobs2` for items of
         // `jobs`.
         take(&self.client, [&self.name[..], b"/"].concat().into(), SortTarget::Mod).await
     }

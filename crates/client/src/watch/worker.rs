@@ -243,7 +243,7 @@ impl WatchWorker {
         }
     }
 
-    /// Those that have been confirmed go on when the servers accept this client again.
+    /// The confirmed watches continue when the servers accept this client again.
     fn give_up_unconfirmed(&mut self, error: &Error) {
         self.watches.retain(|_, watched| {
             if !watched.confirmed {

@@ -132,7 +132,7 @@ impl<W: Write> Writer<W> {
     /// Starts a bucket.
     ///
     /// # Errors
-    /// Writing failed, the name is not greater than that of the previous bucket, or the name is empty or too
+    /// Writing failed, the name is not greater than the previous bucket's name, or the name is empty or too
     /// long.
     pub fn bucket(&mut self, name: &[u8]) -> Result<()> {
         self.close()?;

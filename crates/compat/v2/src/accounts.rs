@@ -1,4 +1,5 @@
-//! The users and roles of the v2 API, which are not those of the v3 API, and what they let a request do.
+//! The users and roles of the v2 API, which are separate from the v3 API's users and roles, and what they let a
+//! request do.
 //!
 //! They are stored in etcd's JSON under keys that no path of a node can name:
 //!
@@ -137,20 +138,20 @@ pub(crate) fn is_key(key: &[u8]) -> bool {
 /// How a permitted request has named its user.
 #[derive(Debug)]
 pub(crate) enum Login {
-    /// It has no password. Unless the name in its certificate is a user, it is a guest.
+    /// The request has no password. Unless the name in its certificate is a user, the client is a guest.
     Certificate(Option<String>),
-    /// It had the password of this user.
+    /// The request had the password of this user.
     Password(String),
-    /// It has credentials that were not checked, because no permission was needed.
+    /// The request has credentials that were not checked, because no permission was needed.
     Unverified,
 }
 
 /// The client of a request.
 #[derive(Debug)]
 enum Client {
-    /// It names no user.
+    /// The request names no user.
     Guest,
-    /// Its user or password is wrong.
+    /// The request's user or password is wrong.
     Unknown,
     User(User),
 }

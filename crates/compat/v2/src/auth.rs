@@ -1,5 +1,5 @@
 //! The routes below `/v2/auth`: users, roles, and whether requests need a permission. Status codes and texts
-//! are those of etcd 3.4.
+//! are the same as in etcd 3.4.
 
 use std::collections::BTreeSet;
 

@@ -7,7 +7,7 @@ use crate::error::{Error, Number};
 /// The number of parameters of a request. Each takes memory, also if it has only one character.
 const PARAMETERS_MAX: usize = 1000;
 
-/// Decoded parameters. As in Go, those of the body come before those of the query, and the first of several
+/// Decoded parameters. As in Go, the body's parameters come before the query's parameters, and the first of several
 /// with the same name counts.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Form(Vec<(Vec<u8>, Vec<u8>)>);

@@ -15,7 +15,7 @@ const END: &[u8] = b"}\n";
 const CHILDREN: &[u8] = br#","nodes":["#;
 /// The field that follows the children. No text can contain it, because quotes in texts are escaped.
 const AFTER_CHILDREN: &[u8] = br#","modifiedIndex":"#;
-/// The memory of an entry beside its texts, with that of the allocator and of sorting.
+/// The memory of an entry beside its texts, including the overhead of the allocator and of sorting.
 const ENTRY_BYTES: usize = 128;
 
 /// A directory and the nodes below it.

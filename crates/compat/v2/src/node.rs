@@ -14,7 +14,7 @@ use crate::path::NodePath;
 /// A second in nanoseconds.
 pub(crate) const SECOND: i64 = 1_000_000_000;
 
-/// The value of a key that holds a node. The node's other properties are those of the key.
+/// The value of a key that holds a node. The node's other properties come from the key's metadata.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub(crate) struct Record {
     /// The content of a file.
@@ -31,7 +31,7 @@ pub(crate) struct Record {
     /// lease decides.
     #[prost(int64, tag = "4")]
     pub(crate) expiration: i64,
-    /// The lease of a directory. That of a file is attached to its key.
+    /// The lease of a directory. The lease of a file is attached to its key.
     #[prost(int64, tag = "5")]
     pub(crate) lease: i64,
 }

@@ -106,7 +106,7 @@ impl Replay {
     /// Reads the JSON of a snapshot.
     ///
     /// # Errors
-    /// It is not that of a store.
+    /// The JSON does not describe a store.
     pub fn from_snapshot(json: &[u8]) -> Result<Self, serde_json::Error> {
         let Snapshot { root, index } = serde_json::from_slice(json)?;
         let mut memory = Memory { revision: index, ..Memory::default() };

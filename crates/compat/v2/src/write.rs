@@ -162,7 +162,7 @@ struct Plan {
 }
 
 impl Plan {
-    /// Decides what the request changes, or why it fails. The errors are those of etcd, in the same order.
+    /// Decides what the request changes, or why it fails. It returns etcd's errors, and checks them in etcd's order.
     fn new(request: &KeyRequest, view: &View, expiration: i64) -> Result<Self, Error> {
         let fail = |number, cause: &str| Err(Error::new(number, cause, view.revision));
         let path = match request.operation {
@@ -343,7 +343,7 @@ fn compared<'a>(view: &'a View, path: &NodePath, condition: &Condition) -> Resul
     Err(Error::new(Number::CompareFailed, cause, view.revision))
 }
 
-/// Requires the last change of a key to be that of `revision`; 0 if it must not exist.
+/// Requires that a key was last changed at `revision`; 0 if the key must not exist.
 pub(crate) fn unchanged(key: Bytes, revision: i64) -> Compare {
     Compare {
         result: CompareResult::Equal.into(),
@@ -354,7 +354,7 @@ pub(crate) fn unchanged(key: Bytes, revision: i64) -> Compare {
     }
 }
 
-/// Compares the creation of a key with 0, which is that of a key that does not exist.
+/// Compares the creation revision of a key with 0. Only a key that does not exist has 0.
 fn create_revision(key: Bytes, result: CompareResult) -> Compare {
     Compare {
         result: result.into(),

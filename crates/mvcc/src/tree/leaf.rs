@@ -70,7 +70,7 @@ pub(crate) struct Item<'a> {
 #[derive(Default)]
 pub(crate) struct KeyBuffer<'a> {
     key: Vec<u8>,
-    /// The entry after that of `key`.
+    /// The entry after the entry of `key`.
     next: Option<Item<'a>>,
 }
 

@@ -20,7 +20,7 @@ pub(super) enum Node {
 
 #[derive(Clone, Debug)]
 pub(super) struct Inner {
-    /// The keys between the children: those of child `n` are at least separator `n - 1` and less than
+    /// The keys between the children. The keys of child `n` are at least separator `n - 1` and less than
     /// separator `n`.
     separators: Keys,
     children: Vec<Node>,

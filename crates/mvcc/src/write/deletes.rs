@@ -84,7 +84,7 @@ impl WriteTxn<'_> {
         Ok(())
     }
 
-    /// Deletes those of these ascending keys that are live.
+    /// Deletes each of these keys that is live. The keys are in ascending order.
     #[doc(hidden)]
     pub fn delete_keys(&mut self, keys: Vec<Bytes>) -> Result<()> {
         self.store.shared.check_failed()?;

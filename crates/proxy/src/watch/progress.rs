@@ -120,7 +120,8 @@ impl State {
             let Some(source) = source.filter(|source| source.link == id) else { continue };
             let Some(created_at) = source.attempt.created_at else { continue };
             // etcd may confirm a watch before it sends the answer to an earlier request. That answer says nothing
-            // about the history which the new watch needs. Its revision is at most that of the confirmation.
+            // about the history which the new watch needs. The answer's revision is at most the confirmation's
+            // revision.
             if revision > created_at {
                 inquiry.settled = inquiry.settled.max(source.attempt.asked_before);
             }

@@ -26,7 +26,7 @@
 //!
 //! If several followers started an election at the same time, the votes would be split. So of two followers
 //! that have lost the leader, the one with the longer log requests votes, or the one with the greater id. A
-//! follower that stands already goes first.
+//! follower that already campaigns goes first.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -61,7 +61,7 @@ pub(crate) struct Failover {
     pub(crate) contact: Arc<Contact>,
     pub(crate) heartbeat: Duration,
     pub(crate) election_timeout: Duration,
-    /// If not, this member neither starts such an election nor supports that of another member.
+    /// If not, this member neither starts such an election nor supports another member's election.
     pub(crate) is_enabled: bool,
     /// Notified when the leader may have died.
     pub(crate) suspicion: Notify,

@@ -206,7 +206,7 @@ impl Policy {
                 && voter.report.is_some_and(|report| report.write_time < stalled / 4)
         };
         // A leader whose disk hangs has nothing to lose, and its successor may reach the voters that it does not.
-        // A shorter write may be that of a slow disk, which the majority needs.
+        // A shorter write may only mean a slow disk, which the majority needs.
         let hangs = stalled > 5 * self.election_timeout;
         let hopes = facts.voters.values().filter(|voter| is_faster(voter) || hangs && !self.is_heard(voter));
         if !facts.is_majority(hopes.count()) {

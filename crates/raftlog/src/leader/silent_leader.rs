@@ -1,4 +1,4 @@
-//! Lets the followers of a silent leader stand one after the other, as soon as that leader must have given up.
+//! Lets the followers of a silent leader campaign one after the other, as soon as that leader must have given up.
 //!
 //! A leader without responses sends no more heartbeats after an election timeout. openraft's followers would wait up to
 //! another one, at random. This only starts a pre-vote earlier: a member that has heard the leader refuses it, and

@@ -63,8 +63,8 @@ impl Urls {
         urls
     }
 
-    /// Whether the channel must be replaced, because its calls name another host than that of its connection. A proxy
-    /// may route calls by that name, and a channel cannot change it.
+    /// Whether the channel must be replaced, because its calls name another host than the one that it is connected
+    /// to. A proxy may route calls by that name, and a channel cannot change it.
     pub(super) fn take_misnamed(&self) -> bool {
         std::mem::take(&mut self.0.lock().is_misnamed)
     }

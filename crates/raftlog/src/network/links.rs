@@ -143,7 +143,7 @@ struct Known {
     is_active: Option<bool>,
     /// Whether the last message was refused because of the ids in it, or because of this member's address.
     is_mismatched: bool,
-    /// Whether the last greeting was refused as that of a copy.
+    /// Whether the last greeting was refused because it came from a copy of a member.
     is_copy: bool,
     /// When the member last responded to a greeting.
     greeted: Option<Instant>,
@@ -538,7 +538,7 @@ impl Links {
         others.map(|(&id, entry)| (id, metrics(id, entry))).collect()
     }
 
-    /// The byte counters of a member. Those of an unknown member are not kept.
+    /// The byte counters of a member. The counters of an unknown member are not kept.
     pub(crate) fn traffic(&self, member: u64) -> Arc<Traffic> {
         self.known.lock().get(&member).map(|entry| Arc::clone(&entry.traffic)).unwrap_or_default()
     }

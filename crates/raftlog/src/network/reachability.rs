@@ -48,8 +48,8 @@ impl Reachability {
         *self.unreachable.lock() = is_unreachable.then(Instant::now);
     }
 
-    /// Whether this member was found unreachable within this time. It hears no successor, so it would stand again, and
-    /// end each election that waits for a slow disk. Later it must stand, because the others may need it.
+    /// Whether this member was found unreachable within this time. It hears no successor, so it would campaign
+    /// again, and end each election that waits for a slow disk. Later it must campaign, because the others may need it.
     pub(crate) fn abstains(&self, time: Duration) -> bool {
         self.unreachable.lock().is_some_and(|since| since.elapsed() < time)
     }

@@ -31,7 +31,7 @@ pub(super) fn is_misplaced(status: &Status) -> bool {
     status.code() == Code::Unavailable && status.message().starts_with(MISPLACED)
 }
 
-/// Whether another gRPC server answered, such as that of an etcd.
+/// Whether another gRPC server answered, such as an etcd.
 pub(super) fn is_foreign(status: &Status) -> bool {
     status.code() == Code::Unimplemented && status.message().starts_with("unknown service")
 }

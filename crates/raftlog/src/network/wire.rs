@@ -288,7 +288,7 @@ pub(crate) fn malformed(what: &str) -> Status {
     Status::invalid_argument(format!("missing or invalid {what} in the message of a peer"))
 }
 
-/// Drops a commit position of a later term than that of the leader. An older leader may send one if it is
+/// Drops a commit position whose term is later than the leader's term. An older leader may send one if it is
 /// replaced while it builds a request. The receiver would then commit entries that the later term has overwritten.
 fn known_to(leader: &Vote, committed: Option<RaftLogId>) -> Option<RaftLogId> {
     committed.filter(|committed| committed.leader_id.term <= leader.leader_id.term)

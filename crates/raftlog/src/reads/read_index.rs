@@ -218,7 +218,7 @@ async fn here(
     Ok(view.index)
 }
 
-/// Asks another member, which is the leader. `vote` is that of this member.
+/// Asks another member, which is the leader. `vote` is this member's vote.
 async fn there(links: &Links, leader: u64, vote: Option<Vote>) -> Result<u64, Missed> {
     let request = ReadIndexRequest { vote: vote.as_ref().map(VoteRecord::new) };
     let call = links.unary(leader, Purpose::Control, wire::READ_INDEX, request);

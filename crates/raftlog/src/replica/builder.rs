@@ -74,7 +74,7 @@ impl<M: Machine> ReplicaBuilder<M> {
     }
 
     /// Loads the saved machine, replays the log, and joins the cluster. `initial` is the state of a new cluster. If it
-    /// differs between the first voters, all take that of one of them. Later starts and added members ignore it.
+    /// differs between the first voters, all take the state of one of them. Later starts and added members ignore it.
     ///
     /// A sole member with a `bootstrap` list may have lost its directory. If it listens, this call waits two election
     /// timeouts for a call from its earlier cluster.
@@ -91,8 +91,8 @@ impl<M: Machine> ReplicaBuilder<M> {
     }
 
     /// Like [`open`](Self::open), for a new cluster with the state of a [backup](Replica::backup). Call it on each member of
-    /// the `bootstrap` list, with the same file and a new directory. Ids and URLs may differ from those of the old cluster,
-    /// whose members are refused.
+    /// the `bootstrap` list, with the same file and a new directory. Ids and URLs may differ from the ids and URLs
+    /// of the old cluster, whose members are refused.
     ///
     /// A repeated call opens the restored member with its later commands. Later starts may also use `open`.
     ///

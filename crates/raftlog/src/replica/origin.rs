@@ -1,4 +1,4 @@
-//! Finds the state with which a replica starts: the saved one, the initial one, or that of a backup.
+//! Finds the state with which a replica starts: the saved state, the initial state, or a backup.
 
 use std::fs;
 use std::io::{self, Write};

@@ -32,7 +32,7 @@ pub enum Change {
     AddLearner {
         /// The id of the new member, which must never have been used in this cluster.
         id: u64,
-        /// Its address.
+        /// The member's address.
         member: Member,
     },
     /// Promotes a learner to a voter.
@@ -54,7 +54,7 @@ pub enum Change {
     Update {
         /// The member.
         id: u64,
-        /// Its new address.
+        /// The member's new address.
         member: Member,
     },
 }

@@ -8,7 +8,7 @@ use tempfile::TempDir;
 use crate::network::Listener;
 use crate::{Cluster, Site, TIMEOUT, applied, soon};
 
-/// Copies the data of a member, and runs the copy at another URL. The copy advertises that URL, or that of its original.
+/// Copies the data of a member, and runs the copy at another URL. The copy advertises that URL, or the original's URL.
 pub(crate) async fn copy(cluster: &mut Cluster, id: u64, tells_its_url: bool) -> Site {
     cluster.stop(id).await;
     let (dir, listener, original) = (TempDir::new().unwrap(), Listener::bind().await, cluster.at(id));

@@ -51,7 +51,7 @@ impl Journal {
         self.0.lock().unwrap().fails_at = Some(Bytes::from_static(data.as_bytes()));
     }
 
-    /// The application after a crash: its state is that of the last flush.
+    /// The application after a crash: it has the state of the last flush.
     pub(crate) fn crashed(&self) -> Self {
         let state = self.0.lock().unwrap();
         let kept = state

@@ -201,7 +201,7 @@ fn set_quotas(cx: Context<'_>, txn: &mut WriteTxn<'_>, list: QuotaList) -> Resul
     Ok(())
 }
 
-/// Takes over from a fenced source, if the state has all of its revisions and leases.
+/// Promotes the standby of a fenced source, if the state has all of the source's revisions and leases.
 fn promote(
     cx: Context<'_>,
     txn: &mut WriteTxn<'_>,

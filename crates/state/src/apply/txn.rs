@@ -1,6 +1,6 @@
 //! Transactions: evaluate the comparisons, choose the branches, check their operations, then execute them.
 //!
-//! All comparisons, including those of nested transactions, see the state before the transaction. All checks
+//! All comparisons, also in nested transactions, see the state before the transaction. All checks
 //! that could reject an operation come before the first write, so execution cannot fail halfway. Every member
 //! checks the ranges, but only the one with a waiting client reads them ([`reads`](super::reads)).
 //!
@@ -21,7 +21,7 @@ use super::prefix_quotas::{self, Write};
 use super::reads::{Awaited, Reads};
 use crate::{Error, Fatal, OpOutput, Output, ReplicatedState, TxnOutput, range_options};
 
-/// A view of the keys for comparisons and ranges: that of a reader or of the writer.
+/// A view of the keys for comparisons and ranges. A reader or the writer provides it.
 trait View {
     fn range(&self, options: &RangeOptions) -> mvcc::Result<RangeResult>;
     fn lookup(&self, key: &[u8]) -> Option<KeyMeta>;
@@ -50,7 +50,7 @@ macro_rules! views {
 
 views!(ReadTxn, WriteTxn<'_>);
 
-/// The chosen branch of a transaction, including those of nested transactions.
+/// The chosen branch of a transaction, including the chosen branches of nested transactions.
 struct Path<'a> {
     succeeded: bool,
     ops: &'a [RequestOp],

@@ -11,8 +11,8 @@ const POLL: Duration = Duration::from_millis(10);
 
 /// Keeps other owners out of a directory until it is dropped.
 ///
-/// It has two locks. That of the directory itself also works on a full disk. NFS keeps it on the client, so only the
-/// lock of a file excludes other hosts. The fields are in the order of their release.
+/// It has two locks. The lock on the directory itself also works on a full disk. NFS keeps it on the client, so
+/// only the lock of a file excludes other hosts. The fields are in the order of their release.
 #[derive(Debug)]
 pub struct DirectoryLock {
     _file: Option<File>,

@@ -1,6 +1,6 @@
 //! Sizes all thread pools of a process, by its cores, its memory and its task limit.
 //!
-//! The figures are those of a member. The proxies and the tools have a subset of its pools.
+//! The figures apply to a member. The proxies and the tools have a subset of its pools.
 
 use std::path::Path;
 use std::sync::OnceLock;
@@ -8,7 +8,7 @@ use std::sync::OnceLock;
 use crate::{MemoryLimits, cgroup};
 
 /// A member has one thread for its log and one for its state, so more cores would gain little. The bound also protects
-/// against task limits that a container cannot see, such as that of its pod.
+/// against task limits that a container cannot see, such as its pod's limit.
 const CORES_MAX: usize = 16;
 /// The allocator keeps free memory for each thread. A member sets aside a sixteenth of its memory for that.
 const BYTES_PER_CORE: usize = 64 << 20;

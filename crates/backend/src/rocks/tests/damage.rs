@@ -34,7 +34,7 @@ fn a_missing_or_wrong_pointer_to_the_data_is_refused() {
     }
 }
 
-/// Regression: RocksDB looped forever at a record whose type had become that of a recycled file.
+/// Regression: RocksDB looped forever at a record whose type had become the record type of a recycled file.
 #[test]
 fn a_manifest_with_a_flipped_type_is_refused() {
     let dir = tempfile::tempdir().unwrap();

@@ -88,7 +88,7 @@ async fn a_watch_resumes_after_the_last_revision_it_received() {
     let mut handle = bench.create(1);
     bench.answer(created(0, 5));
     assert_eq!(bench.start_revision(1), 6);
-    // In a replayed response the revision in the header is greater than those of the events.
+    // In a replayed response the revision in the header is greater than the revisions of the events.
     bench.answer(WatchResponse { events: vec![event(7), event(8)], ..response(0, 20) });
     assert_eq!(bench.start_revision(1), 9);
     bench.answer(response(0, 30));

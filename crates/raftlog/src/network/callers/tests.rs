@@ -26,8 +26,8 @@ impl Dial for LossyDial {
     }
 }
 
-/// Regression: the leader took the response of the restarted process for that of its predecessor, and compared its greeting
-/// with the entries that it had acknowledged afterwards.
+/// Regression: the leader took the response of the restarted process for a response of its predecessor, and
+/// compared its greeting with the entries that it had acknowledged afterwards.
 #[tokio::test(start_paused = true)]
 async fn a_restarted_member_serves_if_only_the_open_connections_reach_it() {
     let is_lossy = Arc::new(AtomicBool::new(false));

@@ -59,7 +59,7 @@ impl Incoming {
         &self.dir
     }
 
-    /// Deletes the files. Those of an installed snapshot would keep using the space of files that
+    /// Deletes the files. The files of an installed snapshot would keep using the space of files that
     /// the state has deleted.
     pub(crate) async fn clear(&self) -> Result<(), Status> {
         let dir = self.dir.clone();

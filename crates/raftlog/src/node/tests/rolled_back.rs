@@ -4,7 +4,7 @@ use tokio::time::timeout;
 
 use super::members::{Cuts, ELECTION, Members};
 
-/// Regression: the member with the lost entries appended those of the new leader after them, and served a mixed state.
+/// Regression: the member with the lost entries appended the new leader's entries after them, and served a mixed state.
 #[tokio::test(start_paused = true)]
 async fn a_member_stops_if_the_leader_lacks_its_committed_entries() {
     for (lost, written) in [(1, 0), (1, 20), (10, 0), (10, 5), (10, 9), (10, 20)] {

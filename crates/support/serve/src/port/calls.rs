@@ -49,7 +49,7 @@ pub(super) struct Calls {
 }
 
 impl Calls {
-    /// `writes` are those of the connection.
+    /// `writes` belongs to the connection.
     pub(super) fn new(writes: Arc<Hold>) -> Self {
         Self { open: FuturesUnordered::new(), writes }
     }

@@ -10,7 +10,7 @@
 //!             └─ until the response ends ──┘                     └─ released
 //! ```
 //!
-//! Responses without a body are not counted. Their number is limited by that of the open calls of a
+//! Responses without a body are not counted. Their number is limited by the number of open calls on a
 //! connection.
 
 use std::pin::Pin;
@@ -33,7 +33,7 @@ const STEP_BYTES: isize = 64 * 1024;
 const STEPS_MAX: isize = 8192;
 /// The estimated overhead of a header field.
 const FIELD_BYTES: usize = 100;
-/// The estimated overhead of a piece of a response in HTTP/2: its frame, and those of the headers and
+/// The estimated overhead of a piece of a response in HTTP/2: its frame, and the frames of the headers and
 /// trailers.
 const FRAMES_BYTES: usize = 1024;
 /// A larger piece counts with this size. The size of one response says nothing about whether the client reads, and

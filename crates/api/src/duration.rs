@@ -8,6 +8,35 @@ use std::time::Duration;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct GoDuration(i64);
 
+/// Why a text is not a duration. The messages are Go's.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum DurationError {
+    /// This text is malformed, or out of range.
+    Invalid(String),
+    /// This text has a number without a unit.
+    MissingUnit(String),
+    /// The text has a unit that Go does not know.
+    UnknownUnit {
+        /// The unit.
+        unit: String,
+        /// The whole text.
+        text: String,
+    },
+}
+
+impl fmt::Display for DurationError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Invalid(text) => write!(f, "time: invalid duration {text:?}"),
+            Self::MissingUnit(text) => write!(f, "time: missing unit in duration {text:?}"),
+            Self::UnknownUnit { unit, text } => write!(f, "time: unknown unit {unit:?} in duration {text:?}"),
+        }
+    }
+}
+
+impl std::error::Error for DurationError {}
+
 const UNITS: [(&str, i64); 8] = [
     ("ns", 1),
     ("us", 1_000),
@@ -23,9 +52,9 @@ impl GoDuration {
     /// Parses a duration like `time.ParseDuration`.
     ///
     /// # Errors
-    /// The text is not a duration, or is out of range. The message is Go's.
-    pub fn parse(text: &str) -> Result<Self, String> {
-        let invalid = || format!("time: invalid duration {text:?}");
+    /// The text is not a duration, or is out of range.
+    pub fn parse(text: &str) -> Result<Self, DurationError> {
+        let invalid = || DurationError::Invalid(text.to_owned());
         let (negative, mut rest) = match text.strip_prefix('-') {
             Some(rest) => (true, rest),
             None => (false, text.strip_prefix('+').unwrap_or(text)),
@@ -46,10 +75,10 @@ impl GoDuration {
             let (unit, after) =
                 after.split_at(after.find(|c: char| c.is_ascii_digit() || c == '.').unwrap_or(after.len()));
             if unit.is_empty() {
-                return Err(format!("time: missing unit in duration {text:?}"));
+                return Err(DurationError::MissingUnit(text.to_owned()));
             }
             let Some(&(_, size)) = UNITS.iter().find(|(name, _)| *name == unit) else {
-                return Err(format!("time: unknown unit {unit:?} in duration {text:?}"));
+                return Err(DurationError::UnknownUnit { unit: unit.to_owned(), text: text.to_owned() });
             };
             nanos = scaled(number, size).and_then(|part| nanos.checked_add(part)).ok_or_else(invalid)?;
             rest = after;
@@ -144,7 +173,7 @@ mod tests {
             ("9223372037s", "time: invalid duration \"9223372037s\""),
         ];
         for (text, error) in wrong {
-            assert_eq!(GoDuration::parse(text), Err(error.into()));
+            assert_eq!(GoDuration::parse(text).unwrap_err().to_string(), error);
         }
     }
 

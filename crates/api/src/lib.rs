@@ -28,7 +28,7 @@ pub mod status;
 
 #[cfg(any(feature = "client", feature = "server"))]
 pub use codec::{Verbatim, decode};
-pub use duration::GoDuration;
+pub use duration::{DurationError, GoDuration};
 pub use ids::{ClusterId, LeaseId, MemberId};
 pub use methods::Method;
 

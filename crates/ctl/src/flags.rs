@@ -71,7 +71,7 @@ impl Flag {
             Kind::Bool => go::parse_bool(value).map(drop),
             Kind::Int => go::parse_flag_int(value).map(drop),
             Kind::Uint => go::parse_flag_uint(value).map(drop),
-            Kind::Duration => go::Duration::parse(value).map(drop),
+            Kind::Duration => go::Duration::parse(value).map(drop).map_err(|error| error.to_string()),
             Kind::String | Kind::List => Ok(()),
         }
     }

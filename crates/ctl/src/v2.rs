@@ -76,7 +76,8 @@ fn credentials(text: &str) -> Result<String, std::convert::Infallible> {
 }
 
 fn duration(text: &str) -> Result<Duration, String> {
-    go::Duration::parse(text)?.to_std().ok_or_else(|| "must not be negative".to_owned())
+    let duration = go::Duration::parse(text).map_err(|error| error.to_string())?;
+    duration.to_std().ok_or_else(|| "must not be negative".to_owned())
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]

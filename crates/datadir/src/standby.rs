@@ -16,7 +16,7 @@ use prost::Message as _;
 use snapshot::buckets::{ALARM, AUTH, AUTH_ROLES, AUTH_USERS};
 use state::Standby;
 
-pub use self::gap::gap;
+pub use self::gap::{GapError, gap};
 pub use self::outdated::OutdatedKeys;
 use crate::error::{Error, Result};
 use crate::{Founder, import};

@@ -78,7 +78,7 @@ pub use entry::{Entry, Position};
 pub use error::{Error, Fatal};
 pub use hashes::Hashes;
 pub use history_limit::HistoryLimit;
-pub use life::Life;
+pub use life::{Life, LifeError};
 pub use machine::{Options, Outcome, StateMachine};
 pub use members::{MemberRole, Members};
 pub use meta::{AppliedMeta, FEATURES, HISTORY_QUOTAS, PREFIX_QUOTAS, RAISE_DUE, STANDBY};

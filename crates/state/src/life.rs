@@ -56,6 +56,35 @@ struct LifeRecord {
     forced_to: i64,
 }
 
+/// Why a log or a caller does not belong to this life.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum LifeError {
+    /// The log and the state are from different lives.
+    #[error(
+        "they are from different lives of the cluster, as before and after a restore. Start the member with the \
+         --data-dir and the --wal-dir that belong together. After a restore, move the old --wal-dir aside. But if an \
+         earlier build has run since the restore, the log holds its writes: start that build once more, and stop it \
+         with SIGTERM"
+    )]
+    OtherLog,
+    /// The caller is from another life.
+    #[error(
+        "members {caller} and {own} belong to different lives of the cluster, as before and after a restore: \
+         {difference}. Stop the one with the unwanted data and move its data directory aside; see docs/recovery.md"
+    )]
+    OtherCaller {
+        /// The id of the caller.
+        caller: MemberId,
+        /// The id of this member.
+        own: MemberId,
+        /// How their records contradict each other.
+        difference: String,
+    },
+    /// The caller's record is invalid.
+    #[error(transparent)]
+    Undecodable(#[from] prost::DecodeError),
+}
+
 /// The life to which this member belongs. Only the state machine writes the record.
 #[derive(Debug)]
 pub struct Life {
@@ -183,7 +212,7 @@ impl Life {
     ///
     /// # Errors
     /// Fails if the log and the state are from different lives.
-    pub fn match_log(&self, stored: Option<u64>, new: u64, applied: u64) -> Result<u64, String> {
+    pub fn match_log(&self, stored: Option<u64>, new: u64, applied: u64) -> Result<u64, LifeError> {
         let known = &mut *self.known.write();
         let recorded = known.record.incarnations.get(&self.own_id).copied();
         known.own = match (stored, recorded) {
@@ -192,13 +221,7 @@ impl Life {
             // An older version has created the log, after this state was restored.
             (Some(0), Some(own)) if applied > 0 => own,
             (Some(own), Some(recorded)) if own == recorded => own,
-            (Some(_), Some(_)) => {
-                return Err("they are from different lives of the cluster, as before and after a restore. Start the \
-                            member with the --data-dir and the --wal-dir that belong together. After a restore, move \
-                            the old --wal-dir aside. But if an earlier build has run since the restore, the log holds \
-                            its writes: start that build once more, and stop it with SIGTERM"
-                    .to_owned());
-            }
+            (Some(_), Some(_)) => return Err(LifeError::OtherLog),
         };
         Ok(known.own)
     }
@@ -250,11 +273,11 @@ impl Life {
     }
 
     /// Refuses a caller from another life.
-    pub fn admit(&self, members: &Members, from: u64, introduction: &[u8]) -> Result<(), String> {
+    pub fn admit(&self, members: &Members, from: u64, introduction: &[u8]) -> Result<(), LifeError> {
         if introduction.is_empty() {
             return Ok(());
         }
-        let theirs = LifeRecord::decode(introduction).map_err(|error| error.to_string())?;
+        let theirs = LifeRecord::decode(introduction)?;
         let ours = self.view(members);
         let differs =
             |(id, theirs): (&u64, &u64)| ours.incarnations.get(id).is_some_and(|ours| ours != theirs);
@@ -272,12 +295,11 @@ impl Life {
         } else {
             return Ok(());
         };
-        Err(format!(
-            "members {} and {} belong to different lives of the cluster, as before and after a restore: {difference}. Stop \
-             the one with the unwanted data and move its data directory aside; see docs/recovery.md",
-            MemberId::new(from),
-            MemberId::new(self.own_id),
-        ))
+        Err(LifeError::OtherCaller {
+            caller: MemberId::new(from),
+            own: MemberId::new(self.own_id),
+            difference,
+        })
     }
 }
 

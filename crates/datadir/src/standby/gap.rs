@@ -18,6 +18,17 @@ use crate::import;
 /// The number of own keys that are read at a time.
 const PAGE_KEYS: i64 = 10_000;
 
+/// Why a standby cannot continue after a gap.
+#[derive(Debug, thiserror::Error)]
+pub enum GapError {
+    /// The histories differ. The standby has this revision.
+    #[error("the source was restored, and has compacted revision {0}")]
+    Restored(i64),
+    /// The missed changes exceed this number of bytes.
+    #[error("the source has compacted more than {} MiB of changes that the standby lacks", .0 >> 20)]
+    TooLarge(usize),
+}
+
 /// The keys of a snapshot at its compacted revision, as far as they are read.
 #[derive(Default)]
 struct Survivors {
@@ -93,8 +104,7 @@ impl Survivors {
 }
 
 /// The gap from the standby's keys to the compacted revision of a snapshot, without its leases, and the keys
-/// that it makes outdated. The inner error says why the standby cannot continue: the histories differ, or the
-/// changes exceed `bytes_max`.
+/// that it makes outdated. The inner error stops the standby.
 ///
 /// # Errors
 /// The snapshot is damaged, or the keys cannot be read.
@@ -102,7 +112,7 @@ pub fn gap(
     snapshot: File,
     own: &ReadTxn,
     bytes_max: usize,
-) -> Result<std::result::Result<(Gap, OutdatedKeys), String>> {
+) -> Result<std::result::Result<(Gap, OutdatedKeys), GapError>> {
     let reader = Reader::new(snapshot)?;
     let compacted = reader.bucket(META)?.map(|meta| meta.get(SCHEDULED_COMPACT_REV)).transpose()?.flatten();
     let (mut gap, mut outdated) = (Gap::default(), OutdatedKeys::default());
@@ -123,17 +133,14 @@ pub fn gap(
     })?;
     if survivors.bytes <= bytes_max {
         if is_raised || !survivors.foreign.is_empty() {
-            return Ok(Err(format!("the source was restored, and has compacted revision {}", gap.after)));
+            return Ok(Err(GapError::Restored(gap.after)));
         }
         (gap.subs, gap.changes) = survivors.into_changes(own, &mut outdated)?.into_iter().unzip();
         if gap.encoded_len() <= bytes_max {
             return Ok(Ok((gap, outdated)));
         }
     }
-    Ok(Err(format!(
-        "the source has compacted more than {} MiB of changes that the standby lacks",
-        bytes_max >> 20
-    )))
+    Ok(Err(GapError::TooLarge(bytes_max)))
 }
 
 /// The main and the sub revision in etcd's key of a change.

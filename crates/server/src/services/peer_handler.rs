@@ -109,7 +109,7 @@ impl raftlog::RequestHandler for PeerHandler {
 
     fn incarnation(&self, stored: Option<u64>, new: u64) -> Result<u64, String> {
         let HandlerSource { member, .. } = self.source().ok_or(NOT_RUNNING)?;
-        member.life.match_log(stored, new, member.applied.index())
+        member.life.match_log(stored, new, member.applied.index()).map_err(|error| error.to_string())
     }
 
     fn introduction(&self) -> Bytes {
@@ -118,7 +118,7 @@ impl raftlog::RequestHandler for PeerHandler {
 
     fn admit(&self, from: u64, introduction: &[u8]) -> Result<(), String> {
         let member = self.life_of.upgrade().ok_or(NOT_RUNNING)?;
-        member.life.admit(&member.members, from, introduction)
+        member.life.admit(&member.members, from, introduction).map_err(|error| error.to_string())
     }
 
     fn leader_priority(&self) -> u32 {

@@ -108,7 +108,7 @@ impl Standby {
         let found = move || datadir::standby::gap(snapshot, &reader.read(), REVISION_BYTES_MAX);
         let found = blocking(self.member.host, found).await?;
         let step = match found.map_err(|error| Failure::unknown(error.to_string()))? {
-            Err(reason) => Step::Stop(reason),
+            Err(reason) => Step::Stop(reason.to_string()),
             // The next follower can resume.
             Ok((gap, _)) if gap.revision <= gap.after => return Ok(()),
             Ok((mut gap, keys)) => {

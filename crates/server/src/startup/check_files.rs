@@ -98,7 +98,8 @@ impl raftlog::RequestHandler for SameLife {
     }
 
     fn incarnation(&self, stored: Option<u64>, new: u64) -> std::result::Result<u64, String> {
-        self.life.match_log(stored, new, self.applied).map(|_| stored.unwrap_or(0))
+        self.life.match_log(stored, new, self.applied).map_err(|error| error.to_string())?;
+        Ok(stored.unwrap_or(0))
     }
 }
 

@@ -40,7 +40,8 @@ fn log(life: u64, started: &[u64]) -> Vec<Command> {
 }
 
 fn call(from: &ReplicatedState, to: &ReplicatedState) -> Result<(), String> {
-    to.life.admit(&to.members, from.member_id.get(), &from.life.introduction(&from.members))
+    let introduction = from.life.introduction(&from.members);
+    to.life.admit(&to.members, from.member_id.get(), &introduction).map_err(|error| error.to_string())
 }
 
 const MAJORITIES: [&[u64]; 4] = [&[1, 2], &[1, 3], &[2, 3], &[1, 2, 3]];

@@ -161,7 +161,8 @@ pub(super) fn millis(value: &str) -> Result<Duration, String> {
 /// # Errors
 /// The duration is invalid. The text is Go's.
 pub(crate) fn go_duration(value: &str) -> Result<Duration, String> {
-    GoDuration::parse(value)?.to_std().ok_or_else(|| format!("time: invalid duration {value:?}"))
+    let duration = GoDuration::parse(value).map_err(|error| error.to_string())?;
+    duration.to_std().ok_or_else(|| format!("time: invalid duration {value:?}"))
 }
 
 /// Parses a boolean in the notations of Go and YAML.

@@ -21,9 +21,7 @@ pub use facts::{
     HEARTBEAT, History, Latency, Listeners, MEMORY_LIMIT, MemberFacts, Presence, Replication, STALL_SECONDS,
     Share, SurveyedMember, Watchers, is_counted, member_name,
 };
-pub use report::{
-    add_backup, add_missing, add_own_certificates, add_visits, diagnose, is_problem, json, problems,
-};
+pub use report::{add_backup, add_own_certificates, add_visits, diagnose, is_problem, json, problems};
 pub use rules::backup::{BackupFacts, SavedEnd};
 pub use rules::{OUTSIDE, is_filling};
 pub use scrape::Scrape;

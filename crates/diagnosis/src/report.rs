@@ -101,16 +101,6 @@ pub fn add_backup(report: &mut CheckClusterResponse, facts: &Result<BackupFacts,
     add(report, name, Vec::from_iter(finding));
 }
 
-/// Lists the checks that an older member has not run.
-pub fn add_missing(report: &mut CheckClusterResponse) {
-    for (_, name, _) in RULES {
-        let mut known = report.passed.iter().chain(report.findings.iter().map(|finding| &finding.check));
-        if !known.any(|known| known == name) {
-            add(report, name, vec![unchecked("the member at the endpoint runs an older version")]);
-        }
-    }
-}
-
 /// The warnings and critical findings of a check that needs no other member.
 #[must_use]
 pub fn problems(check: Check, facts: &MemberFacts) -> Vec<Finding> {

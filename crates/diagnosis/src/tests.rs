@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 
 use crate::rules::RULES;
-use crate::{ClusterFacts, MemberFacts, OUTSIDE, Presence, Scrape, SurveyedMember, add_missing, diagnose};
+use crate::{ClusterFacts, MemberFacts, OUTSIDE, Presence, Scrape, SurveyedMember, diagnose};
 
 /// The members a, b and c. `changes` has words `PATH=JSON`, which replace facts of b, or with a `*` the facts of
 /// all members.
@@ -173,7 +173,7 @@ fn no_check_passes_for_a_member_without_facts() {
 }
 
 #[test]
-fn what_an_older_version_does_not_report_is_unchecked() {
+fn what_a_member_does_not_report_is_unchecked() {
     let mut cluster = cluster("");
     let mut facts: Value = serde_json::from_str(include_str!("healthy.json")).unwrap();
     let added = [
@@ -193,15 +193,6 @@ fn what_an_older_version_does_not_report_is_unchecked() {
     cluster.members[1].facts = MemberFacts::decode(facts.to_string().as_bytes()).unwrap();
     let expected = ["standby", "cpu", "reads", "errors", "watchers", "leases", "certificates"];
     assert_eq!(findings(&cluster), expected.map(|check| format!("Unchecked {check} b")).join("; "));
-
-    let mut report = diagnose(&cluster);
-    report.passed.retain(|check| check != "agreement");
-    let before = report.findings.len();
-    add_missing(&mut report);
-    assert_eq!(
-        report.findings[before..].iter().map(|finding| &*finding.check).collect::<Vec<_>>(),
-        ["agreement"]
-    );
 }
 
 #[test]

@@ -253,9 +253,7 @@ impl PeerService {
         let (path, headers) = (head.uri.path(), &head.headers);
         let refuse = |text: String| Err(Status::failed_precondition(text));
         let Some(parties) = Parties::read(headers) else {
-            return refuse(
-                "the request lacks the headers of a member; upgrade etcd-rs 0.1.0 to 0.1.6 first".to_owned(),
-            );
+            return refuse("the request lacks the headers of a member".to_owned());
         };
         let Parties { cluster, from, to, .. } = parties;
         if cluster != self.inner.cluster {

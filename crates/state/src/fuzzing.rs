@@ -16,7 +16,7 @@ pub fn applied(bytes: &[u8]) {
     let found = AppliedMeta::open(&backend);
     let is_known = match bytes.len() {
         24 | 40 => true,
-        48 => bytes[40..] <= FEATURES.to_be_bytes()[..],
+        48 => bytes[40..].iter().zip(FEATURES.to_be_bytes()).all(|(bits, known)| bits & !known == 0),
         _ => false,
     };
     assert_eq!(found.is_ok(), is_known, "{found:?}");

@@ -17,9 +17,8 @@ pub const HISTORY_QUOTAS: u64 = 2;
 pub const STANDBY: u64 = 4;
 /// The feature of a restored state whose revision is not [raised](crate::raise) yet.
 pub const RAISE_DUE: u64 = 64;
-/// All features that this version knows, as the bits of `MemberStatus.features`. No state has the bits 8, 16 and 32, but
-/// members of 0.1.6 require them of their peers. `docs/internals/formats.md` lists them.
-pub const FEATURES: u64 = PREFIX_QUOTAS | HISTORY_QUOTAS | STANDBY | 8 | 16 | 32 | RAISE_DUE;
+/// All features that this version knows, as the bits of `MemberStatus.features`. `docs/internals/formats.md` lists them.
+pub const FEATURES: u64 = PREFIX_QUOTAS | HISTORY_QUOTAS | STANDBY | RAISE_DUE;
 
 /// The position of the last applied entry, and a rolling hash.
 ///
@@ -58,7 +57,7 @@ impl AppliedMeta {
     pub fn load(view: &dyn ReadTx) -> Result<Self, Fatal> {
         let Some(record) = view.get(Table::Meta, APPLIED_KEY)? else { return Ok(Self::default()) };
         // Records of older versions have 24 bytes: they lack the last comparison index and its hash. The records of
-        // states with features have 48, which older versions refuse.
+        // states with features have 48.
         if ![24, 40, 48].contains(&record.len()) {
             return Err(Fatal::Undecodable(format!(
                 "the record of the applied position has an unknown format ({} bytes); the data may be from a newer version",
@@ -201,7 +200,6 @@ mod tests {
         assert_eq!(found.compared(), passed.last().copied());
     }
 
-    /// Members of the first version accept only records of 24 and 40 bytes.
     #[test]
     fn only_versions_that_know_its_features_open_a_state() {
         let open = |features| {

@@ -213,8 +213,7 @@ impl Links {
         let links = Self {
             cluster: config.cluster_id,
             member: config.id,
-            // Members of 0.1.6 do not check a caller with the number 0.
-            process: random.max(1),
+            process: random,
             started: Instant::now(),
             connector: Connector::new(
                 Arc::clone(&config.dial),

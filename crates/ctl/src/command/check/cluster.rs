@@ -120,7 +120,6 @@ async fn run(invocation: Invocation) -> Outcome {
     if !is_partial {
         diagnosis::add_visits(&mut report, &visits, probe::now());
     }
-    diagnosis::add_missing(&mut report);
     if let (_, Some(own)) = session.globals.plain_http("")? {
         let own = Validity::of_files(own.cert_file.as_deref(), own.trusted_ca_file.as_deref());
         let own = Certificate::list(own, "this client's --cert", "this client's --cacert");

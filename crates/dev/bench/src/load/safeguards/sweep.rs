@@ -7,13 +7,7 @@ use super::measurement::Measurement;
 use super::outcome::CellOutcome;
 
 /// The deliberate regressions. Delete an entry once `earlier` is no longer the last release.
-pub(super) const TRADES: &[Trade] =
-    &[separate_scans("cost.resumed.prev-kv"), separate_scans("cost.staggered.prev-kv")];
-
-const fn separate_scans(cells: &'static str) -> Trade {
-    let reason = "watchers with few and with many events scan the history separately, so that a light one waits for no heavy one";
-    Trade { earlier: "0.1.5", cells, figure: "cold cpu", limit_percent: 200, reason }
-}
+pub(super) const TRADES: &[Trade] = &[];
 
 /// The name of the complaint that the members do not write after a trial.
 const RECOVERY: &str = "recovery";

@@ -13,8 +13,6 @@
 //! lives was run by a majority of the same initial members, so at least one member differs between them. An entry of
 //! the record never changes. So a member that lags has only a part of the record, and contradicts no member of its
 //! own life. No agreement is needed, and a restored member is protected from its first moment.
-//!
-//! Older versions neither store nor send the record. They are admitted by their ids alone.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -274,6 +272,7 @@ impl Life {
 
     /// Refuses a caller from another life.
     pub fn admit(&self, members: &Members, from: u64, introduction: &[u8]) -> Result<(), LifeError> {
+        // A member that is stopping sends no record.
         if introduction.is_empty() {
             return Ok(());
         }

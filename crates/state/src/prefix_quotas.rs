@@ -21,8 +21,7 @@ use crate::{
 const RECORD: &[u8] = b"quota/";
 /// The end of the range of these keys.
 const RECORDS_END: &[u8] = b"quota0";
-/// The first byte of a record that is a [`HistoryQuota`]. No message begins with it, so older versions refuse the
-/// record instead of ignoring the limit. That protects the restore of a snapshot, which has no features.
+/// The first byte of a record that is a [`HistoryQuota`]. No message begins with it.
 const WITH_HISTORY: u8 = 0;
 
 /// The quotas by prefix. Only the state machine changes them.

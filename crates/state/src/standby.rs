@@ -33,7 +33,7 @@ use crate::{Event, Fatal, Observer, STANDBY, Unobserved, alarms};
 
 /// The key of the record in `Table::Meta`. Snapshots in etcd's format lack it, so a restored cluster is no standby.
 const KEY: &[u8] = b"standby";
-/// The key of the record from before the last promotion. Version 0.1.0 does not write it, so no entry depends on it.
+/// The key of the record from before the last promotion. A stored state may lack it, so no entry depends on it.
 const FORMER_KEY: &[u8] = b"standby_former";
 /// The key of the notes about the source.
 const NOTES_KEY: &[u8] = b"standby_notes";

@@ -1,6 +1,6 @@
 //! The hosts of a cluster from `init`, as `deploy` and `restore` reach them: through the user's `ssh` and `sudo`.
 //!
-//! A host needs a POSIX shell, coreutils, util-linux and systemd. The commands use only what every release from 0.1.4 on has.
+//! A host needs a POSIX shell, coreutils, util-linux and systemd. The commands use only what the last release has, too.
 //! Queries to the members and the backup run on the hosts, so the workstation needs to reach nothing but sshd.
 
 mod backup;

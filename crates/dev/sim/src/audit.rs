@@ -10,7 +10,7 @@ use crate::machine::Machine;
 use crate::trace::check;
 use crate::world::{World, sleep};
 
-/// The file of a member. The second one has none, like a member of an older version.
+/// The file of a member. The second one has none, because each member has its own setting.
 pub(crate) fn path(world: &World, machine: &Machine) -> Option<PathBuf> {
     (world.scenario.has_audit_logs && machine.number != 2).then(|| format!("{machine}.audit").into())
 }

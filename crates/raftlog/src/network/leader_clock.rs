@@ -87,6 +87,6 @@ mod tests {
         assert!(!leader.is_past(until));
         tokio::time::advance(Duration::from_millis(2)).await;
         assert!(leader.is_past(until));
-        assert!(!leader.is_past(0), "an older follower sends no deadline");
+        assert!(!leader.is_past(0), "0 is no deadline");
     }
 }

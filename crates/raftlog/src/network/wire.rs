@@ -138,7 +138,7 @@ pub(crate) struct LostLeaderResponse {
 
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct ReadIndexRequest {
-    /// The vote of the sender. Older versions do not send it.
+    /// The vote of the sender, if it has one.
     #[prost(message, optional, tag = "1")]
     pub(crate) vote: Option<VoteRecord>,
 }
@@ -157,7 +157,7 @@ pub(crate) struct ProposeRequest {
     /// sender does not say.
     #[prost(uint64, tag = "2")]
     pub(crate) until: u64,
-    /// Entries to propose after `data`, in this order. Older versions ignore them.
+    /// Entries to propose after `data`, in this order.
     #[prost(bytes = "bytes", repeated, tag = "3")]
     pub(crate) more: Vec<Bytes>,
 }
@@ -204,7 +204,7 @@ pub(crate) struct PaddedPing {
 /// The response to a ping.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct PingResponse {
-    /// The stored vote of the member. Older versions and stopped members send none.
+    /// The stored vote of the member. A stopped member sends none.
     #[prost(message, optional, tag = "1")]
     pub(crate) vote: Option<VoteRecord>,
     /// The called member cannot call the caller, and has no spare [tunnel](super::tunnels).
@@ -288,8 +288,8 @@ pub(crate) fn malformed(what: &str) -> Status {
     Status::invalid_argument(format!("missing or invalid {what} in the message of a peer"))
 }
 
-/// Drops a commit position whose term is later than the leader's term. An older leader may send one if it is
-/// replaced while it builds a request. The receiver would then commit entries that the later term has overwritten.
+/// Drops a commit position whose term is later than the leader's term. The receiver would otherwise commit entries
+/// that the later term has overwritten.
 fn known_to(leader: &Vote, committed: Option<RaftLogId>) -> Option<RaftLogId> {
     committed.filter(|committed| committed.leader_id.term <= leader.leader_id.term)
 }

@@ -1,7 +1,7 @@
 //! The pings with which a leader asks the voters for a [confirmation](crate::network::confirmations).
 //!
-//! Heartbeats would do, but a member up to 0.1.5 responds to one only after it has synced all entries before it, and openraft
-//! sends the next only after that response. A member responds to a ping at once, with its stored vote.
+//! A heartbeat waits in openraft's queue, which a slow disk can fill, and openraft sends the next one only after the
+//! response. A member responds to a ping at once, with its stored vote.
 //!
 //! That vote is proof enough. A member stores a newer vote before it grants it, counts it for itself, or accepts an entry
 //! under it. So if the response has the vote for this leader, the member had helped no newer leader when the ping was sent.
@@ -65,7 +65,7 @@ impl Pings {
         if stored.map(VoteRecord::into_vote) == Some(vote) {
             self.confirmations.record(member, Message::Ping, vote, sent);
         } else {
-            // The member has an older version or has stopped, does not know this leader yet, or knows a newer one. A
+            // The member has stopped, does not know this leader yet, or knows a newer one. A
             // heartbeat settles each case. An error means that openraft has stopped.
             self.raft.trigger().heartbeat().await.ok();
         }

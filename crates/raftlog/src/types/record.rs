@@ -92,7 +92,7 @@ pub(crate) struct Identity {
     pub(crate) cluster: u64,
     #[prost(uint64, tag = "2")]
     pub(crate) member: u64,
-    /// Tells this log from other logs of the same member; 0 if it has none. Older versions ignore it.
+    /// Tells this log from other logs of the same member; 0 if it has none.
     #[prost(fixed64, tag = "3")]
     pub(crate) incarnation: u64,
 }

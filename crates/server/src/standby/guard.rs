@@ -1,9 +1,8 @@
 //! Keeps the old source of a primary fenced.
 //!
-//! An etcd-rs refuses `alarm disarm`, that of 0.1.6 only once it has a [seal](Fence::seal). An etcd cannot refuse, so the
-//! guard raises a fence again. The guard looks first, and then learns from a quorum that its own cluster still takes
-//! writes. A request that arrives after a later handover only raises an obsolete fence, which this cluster disarms as a
-//! standby.
+//! An etcd-rs refuses `alarm disarm`. An etcd cannot refuse, so the guard raises a fence again. The guard looks first, and
+//! then learns from a quorum that its own cluster still takes writes. A request that arrives after a later handover only
+//! raises an obsolete fence, which this cluster disarms as a standby.
 //!
 //! An etcd drops its fence on `alarm disarm` and, before 3.6, whenever NOSPACE is raised or disarmed.
 //!

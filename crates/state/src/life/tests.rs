@@ -90,7 +90,7 @@ fn a_restored_member_refuses_the_old_life_before_it_has_applied_anything() {
         assert!(call(&restored, &old).is_err() && call(&old, &restored).is_err());
     }
     assert_eq!(call(&restored, &member(2, 22, Some(7), &[])), Ok(()));
-    assert_eq!(restored.life.admit(&restored.members, 2, &[]), Ok(()), "an older version sends no record");
+    assert_eq!(restored.life.admit(&restored.members, 2, &[]), Ok(()), "a stopping member sends no record");
 }
 
 /// Regression: an initial member that was not restored applied the log of the restored members to its empty state.

@@ -202,7 +202,7 @@ fn mode(file: &str) -> u32 {
 
 /// Makes a member's copy of the credentials another name of root's file, where the file system can.
 ///
-/// Scripts for 0.1.4 append the credentials after `init`, and then copy the members' directories at once. Unlike a symbolic
+/// A script may append the credentials after `init`, and then copy the members' directories at once. Unlike a symbolic
 /// link, a hard link is an ordinary file to every tool that copies it.
 pub(super) fn link_credentials(directory: &Path, member: &str) -> std::io::Result<()> {
     let [source, copy] = [ROOT, member].map(|name| directory.join(name).join(CREDENTIALS));

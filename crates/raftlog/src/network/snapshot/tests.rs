@@ -188,6 +188,6 @@ fn only_the_repeated_offer_of_an_installed_snapshot_gets_its_response() {
     let done = SnapshotDone { vote: vote(1) };
     incoming.installed(offer(1, false), done.clone());
     assert_eq!(incoming.accept(1, offer(1, true)).unwrap().done, Some(done));
-    assert_eq!(incoming.accept(1, offer(1, false)).unwrap().done, None, "older versions send the files");
+    assert_eq!(incoming.accept(1, offer(1, false)).unwrap().done, None, "a first offer gets the files");
     assert_eq!(incoming.accept(1, offer(2, true)).unwrap().done, None);
 }

@@ -243,6 +243,6 @@ fn notes_add_up_within_their_generation() {
     assert!(member.state().standby.old_source(2).is_some());
     member.step(forgotten.clone()).unwrap();
     assert!(member.state().standby.old_source(2).is_none());
-    let Step::Observation(bytes) = forgotten else { panic!("older members know no other step") };
+    let Step::Observation(bytes) = forgotten else { panic!("notes travel as an observation") };
     assert!(Observation::decode(bytes).unwrap().is_idle());
 }

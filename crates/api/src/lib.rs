@@ -32,8 +32,11 @@ pub use duration::{DurationError, GoDuration};
 pub use ids::{ClusterId, LeaseId, MemberId};
 pub use methods::Method;
 
+/// The metadata with which a standby or a backup names itself. A fenced cluster lists its limits for such a caller.
+pub const STANDBY: &str = "etcd-rs-standby";
+
 /// The metadata with which a client on tonic asks for current quotas. Without it, a fenced cluster takes such a client
-/// for its standby, and lists the quotas that it had at the fence.
+/// for a standby of 0.2.0, and lists the quotas that it had at the fence.
 pub const CURRENT_QUOTAS: &str = "etcd-rs-current-quotas";
 
 /// The descriptors of all services offered to clients, as an encoded `google.protobuf.FileDescriptorSet`.

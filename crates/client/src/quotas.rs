@@ -35,7 +35,7 @@ impl Client {
     /// Any of [`Error`](crate::Error).
     pub async fn quotas(&self) -> Result<ListQuotasResponse> {
         let call = self.unary(Repeat::Harmless, ListQuotasRequest {}, |stub, request| async move {
-            stub.store().list_quotas(current(request)).await
+            stub.store().list_quotas(marked(request, api::CURRENT_QUOTAS)).await
         });
         call.await
     }
@@ -54,7 +54,7 @@ impl Client {
     /// Any of [`Error`](crate::Error). The code is `Unimplemented` if the server is an etcd.
     pub async fn limits(&self) -> Result<ListLimitsResponse> {
         let call = self.unary(Repeat::Harmless, ListQuotasRequest {}, |stub, request| async move {
-            stub.store().list_limits(current(request)).await
+            stub.store().list_limits(marked(request, api::CURRENT_QUOTAS)).await
         });
         call.await
     }
@@ -64,11 +64,14 @@ impl Client {
     /// # Errors
     /// As [`limits`](Self::limits).
     pub async fn stored_limits(&self) -> Result<ListLimitsResponse> {
-        unary!(self, Repeat::Harmless, store.list_limits(ListQuotasRequest {})).await
+        let call = self.unary(Repeat::Harmless, ListQuotasRequest {}, |stub, request| async move {
+            stub.store().list_limits(marked(request, api::STANDBY)).await
+        });
+        call.await
     }
 }
 
-fn current(mut request: Request<ListQuotasRequest>) -> Request<ListQuotasRequest> {
-    request.metadata_mut().insert(api::CURRENT_QUOTAS, MetadataValue::from_static("true"));
+fn marked(mut request: Request<ListQuotasRequest>, name: &'static str) -> Request<ListQuotasRequest> {
+    request.metadata_mut().insert(name, MetadataValue::from_static("true"));
     request
 }

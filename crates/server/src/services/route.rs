@@ -54,11 +54,15 @@ impl ReadScope {
     }
 }
 
-/// Whether this may be a standby that lists the quotas. Standbys of 0.1.6 do not identify themselves, and could not
-/// take over if they were refused. So all callers with their gRPC library count, unless they ask for current quotas.
+/// Whether this may be a standby that lists the limits.
 pub(super) fn may_be_standby(method: Method, headers: &HeaderMap) -> bool {
-    matches!(method, Method::ListQuotas | Method::ListLimits)
-        && headers.get(USER_AGENT).is_some_and(|agent| agent.as_bytes().starts_with(b"tonic/"))
+    method == Method::ListLimits && (headers.contains_key(api::STANDBY) || may_be_unnamed_standby(headers))
+}
+
+/// A standby of 0.2.0 does not name itself, and could not be promoted if it were refused. So all callers with its gRPC
+/// library count, unless they ask for current quotas.
+fn may_be_unnamed_standby(headers: &HeaderMap) -> bool {
+    headers.get(USER_AGENT).is_some_and(|agent| agent.as_bytes().starts_with(b"tonic/"))
         && !headers.contains_key(api::CURRENT_QUOTAS)
 }
 

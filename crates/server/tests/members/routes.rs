@@ -86,7 +86,15 @@ fn request(method: Method) -> Vec<u8> {
 
 /// Returns the error text of a call, or an empty text at its first response.
 async fn call(client: &Client, method: Method) -> String {
-    let (response, mut send) = client.open(post(method.path())).await;
+    call_with(client, method, &[]).await
+}
+
+async fn call_with(client: &Client, method: Method, headers: &[(&'static str, &str)]) -> String {
+    let mut head = post(method.path());
+    for (name, value) in headers {
+        head.headers_mut().insert(*name, value.parse().unwrap());
+    }
+    let (response, mut send) = client.open(head).await;
     drop(send.send_data(frame(&request(method)), true));
     let outcome = async {
         let mut response = response.await.unwrap();
@@ -165,6 +173,11 @@ async fn a_standby_serves_as_its_source_does_and_the_fenced_source_refuses() {
     let client = client::Client::connect(options).await.unwrap();
     assert!(client.limits().await.unwrap_err().is(status::FENCED));
     assert_eq!(client.stored_limits().await.unwrap().limits.len(), 1);
+    // A standby names itself. A standby of 0.2.0 has only its user agent.
+    for header in [(api::STANDBY, "true"), ("user-agent", "tonic/0.14.2")] {
+        assert_eq!(call_with(source.client("a"), ListLimits, &[header]).await, "", "{header:?}");
+        assert_eq!(call_with(source.client("a"), ListQuotas, &[header]).await, status::FENCED.text());
+    }
     standby.end().await;
     source.end().await;
 }

@@ -5,7 +5,7 @@ use std::process::Command;
 use api::{etcdserverpb as pb, status};
 use etcd_rs_server::{ClusterState, Config};
 
-use crate::cluster::{Answer, Cluster, eventually, refusal};
+use crate::cluster::{Answer, Cluster, eventually, peer_url, refusal, retry_while_unhealthy};
 
 async fn revision(cluster: &Cluster, name: &str) -> i64 {
     cluster.status(name).await.header.unwrap().revision
@@ -123,4 +123,36 @@ async fn one_of_two_voters_forces_a_cluster_each_time() {
     assert_eq!(cluster.members("a").await.len(), 1);
     assert_eq!(revision(&cluster, "a").await, 1, "the member has every write");
     cluster.end().await;
+}
+
+/// The source still has the revisions that the survivor lacks, and its next ones must fit.
+#[tokio::test(flavor = "multi_thread")]
+async fn one_of_three_voters_of_a_standby_keeps_the_revisions_of_its_source() {
+    let source = Cluster::start(&["a"]).await;
+    source.put("a", "early").await.unwrap();
+    let mut standby = Cluster::start(&[]).await;
+    let source_url = format!("http://{}", source.running["a"].0.client_addresses()[0]);
+    let config = |standby: &Cluster, name: &str, state| {
+        let mut config = standby.config(name, state);
+        config.standby.of = vec![source_url.clone()];
+        config
+    };
+    standby.urls.insert("s".to_owned(), peer_url());
+    standby.start_all(vec![config(&standby, "s", ClusterState::New)]).await;
+    for name in ["t", "u"] {
+        retry_while_unhealthy(async || standby.add("s", name, false).await).await.unwrap();
+        standby.start_all(vec![config(&standby, name, ClusterState::Existing)]).await;
+    }
+    for name in ["s", "t", "u"] {
+        standby.stop(name).await;
+    }
+    source.put("a", "late").await.unwrap();
+
+    let forced = Config { force_new_cluster: true, ..config(&standby, "s", ClusterState::New) };
+    standby.start_all(vec![forced]).await;
+    assert_eq!(standby.members("s").await.len(), 1);
+    eventually(async || standby.count("s", "late", true).await == Ok(1)).await;
+    assert_eq!(revision(&standby, "s").await, revision(&source, "a").await);
+    standby.end().await;
+    source.end().await;
 }

@@ -178,6 +178,35 @@ fn an_older_copy_over_the_directory_is_ignored_with_a_warning() {
     });
 }
 
+/// Hosts are compared by their status, so it must not follow the clock. But a snapshot must not lose the raise.
+#[test]
+fn a_restored_directory_that_has_never_run_has_a_stable_status_and_a_raised_snapshot() {
+    run_alone(async {
+        let mut member = Member::start(Target::Binary).await;
+        let revision = member.put("k", "v").await.header.unwrap().revision;
+        member.stop("TERM").await;
+        let restored = Member::stopped(Target::Binary);
+        let mut utl = programs().utl();
+        utl.args(["snapshot", "restore"]).arg(member.data_dir()).arg("--data-dir").arg(restored.data_dir());
+        succeeded(&utl.output().unwrap());
+        let before = status(Target::Binary, &restored.data_dir());
+        assert_eq!(before.split(", ").nth(1), Some(&*revision.to_string()), "{before}");
+
+        let file = member.scratch().join("raised");
+        let began = e2e::clock_revision();
+        succeeded(&save(&restored.data_dir(), &file, &[]));
+        let ended = e2e::clock_revision();
+        assert_eq!(status(Target::Binary, &restored.data_dir()), before);
+
+        let back = restore(Target::Binary, &file, &["--bump-revision=0"]).await;
+        let raised = back.revision().await;
+        assert!((began..=ended).contains(&raised), "{raised}");
+        assert_eq!(back.get("k").await.unwrap().mod_revision, revision);
+        let old = back.kv().range(pb::RangeRequest { revision, ..e2e::get("k") }).await.unwrap_err();
+        assert_eq!(old.message(), "etcdserver: mvcc: required revision has been compacted");
+    });
+}
+
 /// Regression: etcd took the revision of the last record, so a raised revision went back.
 #[test]
 fn a_raised_revision_comes_along_to_etcd() {

@@ -197,6 +197,32 @@ fn a_real_etcd_is_restored_by_its_own_tool() {
     run(Target::Real, async |member| a_restored_cluster_has_everything(member, Target::Real).await);
 }
 
+/// A forced start may have raised the lost cluster to the clock after the backup's end.
+#[test]
+fn a_restore_request_goes_at_least_to_the_clock_unless_it_names_a_bump() {
+    run(Target::Binary, async |member: Member| {
+        let backup = Backup::of(Shell::ours(&member));
+        let running = backup.begin(&member, "").await;
+        backup.finish(running, &member).await;
+        let restore = async |request: &str| {
+            let mut restored = Member::stopped(Target::Binary);
+            restored.add_flags([
+                "--auto-join".to_owned(),
+                format!("--restore-request={request}"),
+                format!("--restore-from={}", backup.path("store").display()),
+                format!("--backup-key-file={}", backup.path("key").display()),
+            ]);
+            restored.launch().await;
+            assert_eq!(restored.get("begun").await, member.get("begun").await);
+            restored.revision().await
+        };
+        let began = etcd_rs_e2e::clock_revision();
+        let raised = restore("1").await;
+        assert!((began..=etcd_rs_e2e::clock_revision()).contains(&raised), "{raised}");
+        assert_eq!(restore("1@bump-revision=1000").await, member.revision().await + 1000);
+    });
+}
+
 /// Regression: the backup waited for an event of the last revision, which belonged to another prefix, and saved nothing.
 #[test]
 fn a_store_that_was_restored_by_prefix_is_saved_before_its_first_write() {

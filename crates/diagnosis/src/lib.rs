@@ -25,6 +25,8 @@ pub use report::{add_backup, add_own_certificates, add_visits, diagnose, is_prob
 pub use rules::backup::{BackupFacts, SavedEnd};
 pub use rules::{OUTSIDE, is_filling};
 pub use scrape::Scrape;
+/// The key by which a store of Kubernetes is recognised.
+pub use state::compaction_key::KEY as COMPACTION_KEY;
 /// Tells the fence of a standby from another alarm.
 pub use state::standby::Fence;
 pub use visits::{Obstacle, Responder, Visit};

@@ -91,7 +91,7 @@ async fn run(invocation: Invocation) -> Outcome {
 /// The user may not be permitted to read either.
 async fn has_kubernetes(session: &Session, client: &Client, prefix: &[u8]) -> bool {
     let objects = if prefix.starts_with(KUBERNETES_PREFIX) { prefix } else { KUBERNETES_PREFIX };
-    for keys in [client.get("compact_rev_key"), client.get(objects.to_vec()).prefix()] {
+    for keys in [client.get(diagnosis::COMPACTION_KEY), client.get(objects.to_vec()).prefix()] {
         if session.within(keys.count_only().serializable()).await.is_ok_and(|found| found.count > 0) {
             return true;
         }

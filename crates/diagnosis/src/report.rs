@@ -128,12 +128,20 @@ pub fn is_problem(finding: &Finding) -> bool {
 #[must_use]
 pub fn json(report: &CheckClusterResponse) -> Value {
     let (mut findings, mut unchecked) = (Vec::new(), Vec::new());
-    for finding @ Finding { check, members, text, action, .. } in &report.findings {
+    for finding @ Finding { check, id, members, peer, text, action, .. } in &report.findings {
         if finding.severity() == Severity::Unchecked {
             unchecked.push(json!({ "check": check, "members": members, "text": text }));
         } else {
             let severity = finding.severity().as_str_name().to_lowercase();
-            findings.push(json!({ "severity": severity, "check": check, "members": members, "text": text, "action": action }));
+            findings.push(json!({
+                "severity": severity,
+                "check": check,
+                "id": id,
+                "members": members,
+                "peer": peer,
+                "text": text,
+                "action": action,
+            }));
         }
     }
     let ok = !report.findings.iter().any(is_problem);

@@ -65,18 +65,23 @@ pub const OUTSIDE: [&str; 2] = ["backup", "alerts"];
 
 const FINE: Found = Some(Vec::new());
 
-fn finding(severity: Severity, text: impl Into<String>, action: &str) -> Finding {
-    let mut finding = Finding::default();
-    (finding.severity, finding.text, finding.action) = (severity.into(), text.into(), action.to_owned());
-    finding
+/// Scripts match the `id` within its check, so an id never changes.
+fn finding(id: &str, severity: Severity, text: impl Into<String>, action: &str) -> Finding {
+    Finding {
+        id: id.to_owned(),
+        severity: severity.into(),
+        text: text.into(),
+        action: action.to_owned(),
+        ..Finding::default()
+    }
 }
 
-fn found(severity: Severity, text: impl Into<String>, action: &str) -> Found {
-    Some(vec![finding(severity, text, action)])
+fn found(id: &str, severity: Severity, text: impl Into<String>, action: &str) -> Found {
+    Some(vec![finding(id, severity, text, action)])
 }
 
 pub(crate) fn unchecked(why: &str) -> Finding {
-    finding(Severity::Unchecked, why, "")
+    finding("", Severity::Unchecked, why, "")
 }
 
 /// The severity of a value that has reached one of two thresholds.

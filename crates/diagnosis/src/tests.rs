@@ -162,6 +162,22 @@ fn a_fault_names_its_member_and_its_look_alike_passes() {
 }
 
 #[test]
+fn the_id_tells_the_findings_of_a_check_apart() {
+    for (changes, id, peer) in [
+        ("leader=0", "no-leader", ""),
+        ("links/3=false", "peer-unreachable", "c"),
+        (r#"handshake_errors={"3":"bad"}"#, "peer-handshake-fails", "c"),
+        ("certificates/0/not_after=1000000001", "expiring", ""),
+        ("certificates/0/not_after=999999999", "expired", ""),
+        ("certificates/0/not_after=999999999 certificates/0/is_spare=true", "spare-ca", ""),
+    ] {
+        let report = crate::json(&diagnose(&cluster(changes)));
+        assert_eq!(report["findings"][0]["id"], id, "{changes}");
+        assert_eq!(report["findings"][0]["peer"], peer, "{changes}");
+    }
+}
+
+#[test]
 fn no_check_passes_for_a_member_without_facts() {
     let mut cluster = cluster("*round_trips={}");
     let member = &mut cluster.members[1];

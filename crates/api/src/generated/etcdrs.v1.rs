@@ -540,6 +540,13 @@ pub struct Finding {
     /// What to do.
     #[prost(string, tag = "5")]
     pub action: ::prost::alloc::string::String,
+    /// Tells the findings of one check apart, such as `expired`. Unlike the text, it does not change. It is empty if the check
+    /// could not run.
+    #[prost(string, tag = "6")]
+    pub id: ::prost::alloc::string::String,
+    /// The name of the member at the other end, if the finding concerns a connection between two members.
+    #[prost(string, tag = "7")]
+    pub peer: ::prost::alloc::string::String,
 }
 /// Nested message and enum types in `Finding`.
 pub mod finding {

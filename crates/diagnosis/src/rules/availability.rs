@@ -22,7 +22,8 @@ pub(super) fn quorum(cluster: &ClusterFacts) -> Vec<Finding> {
     vec![match (cluster.is_partial, &cluster.read) {
         (true, None) => {
             let action = "A login is a write, so the cluster is slow or has no quorum. Raise --dial-timeout, or use a client certificate.";
-            finding(Warning, "the login took too long, so only the metrics of --endpoints were read", action)
+            let text = "the login took too long, so only the metrics of --endpoints were read";
+            finding("slow-login", Warning, text, action)
         }
         // The leader may reach voters that the asked member does not reach.
         (false, None | Some(Err(_))) if responding <= all / 2 => {
@@ -30,19 +31,20 @@ pub(super) fn quorum(cluster: &ClusterFacts) -> Vec<Finding> {
                 "only {responding} of {all} voters can be reached, and a quorum needs {}",
                 all / 2 + 1
             );
-            finding(
-                Critical,
-                text,
-                "Start the missing members, or repair the network. If they are lost, see docs/recovery.md.",
-            )
+            let action =
+                "Start the missing members, or repair the network. If they are lost, see docs/recovery.md.";
+            finding("lost", Critical, text, action)
         }
-        (_, Some(Err(error))) => finding(Critical, format!("a linearizable read fails: {error}"), see_others),
+        (_, Some(Err(error))) => {
+            finding("read-fails", Critical, format!("a linearizable read fails: {error}"), see_others)
+        }
         _ if voters(cluster).any(|voter| voter.facts.is_stuck && voter.facts.leader == Some(voter.id)) => {
-            finding(Critical, "the leader commits no writes", see_others)
+            finding("stuck", Critical, "the leader commits no writes", see_others)
         }
         _ if cluster.write_error.is_some() => {
             let error = cluster.write_error.as_deref().unwrap_or_default();
-            finding(Critical, format!("a request through the Raft log fails: {error}"), see_others)
+            let text = format!("a request through the Raft log fails: {error}");
+            finding("write-fails", Critical, text, see_others)
         }
         (_, None) => unchecked("the endpoint serves no linearizable reads"),
         (_, Some(Ok(()))) => return Vec::new(),
@@ -52,21 +54,25 @@ pub(super) fn quorum(cluster: &ClusterFacts) -> Vec<Finding> {
 pub(super) fn alarms(cluster: &ClusterFacts) -> Vec<Finding> {
     let Some(alarms) = &cluster.alarms else { return vec![unchecked("no member reported its status")] };
     let explain = |alarm: &AlarmMember| {
-        let (text, action) = match alarm.alarm() {
+        let (id, text, action) = match alarm.alarm() {
             AlarmType::Nospace => (
+                "nospace",
                 "the alarm NOSPACE blocks puts",
                 "Free quota or disk space. Then etcd-rs clears its own alarm; any other needs `alarm disarm`. See docs/space.md.",
             ),
             AlarmType::Corrupt if state::standby::Fence::of(alarm).is_some() => (
+                "fenced",
                 "the cluster is fenced, and refuses writes",
                 "Use the cluster that has taken over. Do not disarm the fence. See docs/standby.md.",
             ),
-            AlarmType::Corrupt => {
-                ("the alarm CORRUPT blocks writes", "The members' data differs. See docs/recovery.md.")
-            }
+            AlarmType::Corrupt => (
+                "corrupt",
+                "the alarm CORRUPT blocks writes",
+                "The members' data differs. See docs/recovery.md.",
+            ),
             AlarmType::None => return None,
         };
-        let mut finding = finding(Critical, text, action);
+        let mut finding = finding(id, Critical, text, action);
         let member = cluster.members.iter().find(|member| member.id == alarm.member_id);
         finding.members.extend(member.map(|member| member.name.clone()));
         Some(finding)
@@ -79,54 +85,46 @@ pub(super) fn reachability(cluster: &ClusterFacts, member: &SurveyedMember) -> F
     let network = "Check the peer URLs, firewalls and peer certificates.";
     match &member.presence {
         Presence::Unreachable(_) if !member.has_started => {
-            return found(
-                severity,
-                "has not started",
-                "Start the member at its peer URL. While a quorum runs, `member remove` undoes its addition.",
-            );
+            let action =
+                "Start the member at its peer URL. While a quorum runs, `member remove` undoes its addition.";
+            return found("not-started", severity, "has not started", action);
         }
         Presence::Unreachable(how) => {
-            return found(severity, how, "Check that the member runs, then its log and the network.");
+            let action = "Check that the member runs, then its log and the network.";
+            return found("unreachable", severity, how, action);
         }
         Presence::OnlySmallMessages(how) => {
-            return found(
-                severity,
-                format!("small messages pass, but large ones do not; it is {how}"),
-                "Check the MTU of both hosts and of the path, that no firewall drops ICMP, and that the link is not saturated.",
-            );
+            let text = format!("small messages pass, but large ones do not; it is {how}");
+            let action = "Check the MTU of both hosts and of the path, that no firewall drops ICMP, and that the link is not saturated.";
+            return found("large-messages-lost", severity, text, action);
         }
         Presence::Starting(obstacle) => {
             let action = "If it keeps waiting, remove the cause. Its log has the details.";
-            return found(severity, format!("is starting, and waits: {obstacle}"), action);
+            return found("starting", severity, format!("is starting, and waits: {obstacle}"), action);
         }
         Presence::Responds => {}
     }
     let mut findings = Vec::new();
     if !member.is_voter && !member.is_learner {
-        findings.push(finding(
-            Warning,
-            "has no vote yet",
-            "It gets one when it has caught up. Remove no other voter until then.",
-        ));
+        let action = "It gets one when it has caught up. Remove no other voter until then.";
+        findings.push(finding("no-vote", Warning, "has no vote yet", action));
     }
     if member.facts.leader? == 0 {
-        findings.push(finding(
-            severity,
-            "has no leader",
-            "Check that a quorum runs, and that this member reaches it.",
-        ));
+        let action = "Check that a quorum runs, and that this member reaches it.";
+        findings.push(finding("no-leader", severity, "has no leader", action));
     }
     let cut_off = peers(cluster, member).filter(|peer| member.facts.links.get(&peer.id) == Some(&false));
-    findings.extend(cut_off.map(|peer| finding(Warning, format!("cannot reach {}", peer.name), network)));
+    for peer in cut_off {
+        let text = format!("cannot reach {}", peer.name);
+        findings
+            .push(Finding { peer: peer.name.clone(), ..finding("peer-unreachable", Warning, text, network) });
+    }
     // A rolling restart costs one connection. If a peer has kept its own, the other peer is to blame.
     let losses = peers(cluster, member).filter_map(|peer| peer.facts.disconnects.get(&member.id).copied());
     if let Some(losses) = losses.reduce(f64::min).filter(|losses| *losses > 3.0) {
         let text = format!("its peers lost it {losses:.0} times within 15 minutes");
-        findings.push(finding(
-            Warning,
-            text,
-            "Look for crashes, OOM kills, failed liveness probes and packet loss.",
-        ));
+        let action = "Look for crashes, OOM kills, failed liveness probes and packet loss.";
+        findings.push(finding("often-lost", Warning, text, action));
     }
     Some(findings)
 }
@@ -140,22 +138,21 @@ pub(super) fn agreement(cluster: &ClusterFacts, member: &SurveyedMember) -> Foun
     let others: Vec<_> = cluster.members.iter().filter(blames).collect();
     let Some(first) = others.first() else { return FINE };
     let names: Vec<_> = others.iter().map(|peer| &*peer.name).collect();
-    found(
-        Critical,
-        format!("has other data than {}: {}", names.join(", "), own[&first.id]),
-        "Find out which data is correct, and replace the other members. See docs/recovery.md.",
-    )
+    let text = format!("has other data than {}: {}", names.join(", "), own[&first.id]);
+    let action = "Find out which data is correct, and replace the other members. See docs/recovery.md.";
+    found("diverged", Critical, text, action)
 }
 
 pub(super) fn standby(_: &ClusterFacts, member: &SurveyedMember) -> Found {
     let Replication { lag_seconds, has_stopped, is_breached } = member.facts.replication?;
     let action = "`standby status` has the reason. See docs/standby.md.";
     if is_breached {
-        found(Critical, "the old source has lost its fence, so two clusters may accept writes", action)
+        let text = "the old source has lost its fence, so two clusters may accept writes";
+        found("fence-lost", Critical, text, action)
     } else if has_stopped {
-        found(Critical, "the standby has stopped following its source", action)
+        found("stopped", Critical, "the standby has stopped following its source", action)
     } else if lag_seconds > STANDBY_LAG_SECONDS {
-        found(Warning, format!("the standby is {} behind its source", time(lag_seconds)), action)
+        found("behind", Warning, format!("the standby is {} behind its source", time(lag_seconds)), action)
     } else {
         FINE
     }
@@ -182,7 +179,8 @@ pub(super) fn errors(_: &ClusterFacts, member: &SurveyedMember) -> Found {
         let failed: f64 = errors.clone().map(|(_, calls)| calls).sum();
         let (code, _) = errors.max_by(|a, b| a.1.total_cmp(b.1))?;
         let text = format!("{failed:.0} of {all:.0} recent requests failed, mostly with {code}");
-        (failed >= (share * all).max(10.0)).then(|| finding(severity, text, action))
+        let id = if is_server { "server-errors" } else { "client-errors" };
+        (failed >= (share * all).max(10.0)).then(|| finding(id, severity, text, action))
     });
     Some(findings.collect())
 }
@@ -194,11 +192,9 @@ pub(super) fn lag(_: &ClusterFacts, member: &SurveyedMember) -> Found {
     }
     let text =
         format!("is more than {} s behind, by {}", CATCH_UP.as_secs(), count(entries, "entry", "entries"));
-    found(
-        Warning,
-        text,
-        "Unless it is catching up after a restart, check its disk, its CPU and its link to the leader.",
-    )
+    let action =
+        "Unless it is catching up after a restart, check its disk, its CPU and its link to the leader.";
+    found("behind", Warning, text, action)
 }
 
 pub(super) fn elections(cluster: &ClusterFacts, member: &SurveyedMember) -> Found {
@@ -208,5 +204,5 @@ pub(super) fn elections(cluster: &ClusterFacts, member: &SurveyedMember) -> Foun
         return FINE;
     }
     let action = "Look for restarts, disk stalls, CPU throttling and packet loss. On slow links, raise --election-timeout.";
-    found(Warning, format!("saw {changes:.0} leader changes within 15 minutes"), action)
+    found("frequent", Warning, format!("saw {changes:.0} leader changes within 15 minutes"), action)
 }

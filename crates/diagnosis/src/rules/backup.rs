@@ -40,7 +40,9 @@ impl BackupFacts {
         let Self { location, first_revision, last_revision, ends } = self;
         // A chain beyond the live revision belongs to an earlier cluster with the same id.
         let own = ends.iter().filter(|end| end.revision <= *last_revision);
-        let text = match own.min_by(|a, b| a.age.total_cmp(&b.age)) {
+        let newest = own.min_by(|a, b| a.age.total_cmp(&b.age));
+        let id = if newest.is_some() { "stopped" } else { "missing" };
+        let text = match newest {
             Some(end) if end.revision >= *first_revision || end.age.abs() < RECENT_SECONDS => return None,
             Some(SavedEnd { revision, age }) => format!(
                 "the backup in {location} ended {} ago with revision {revision}, but the cluster has revision \
@@ -51,7 +53,7 @@ impl BackupFacts {
         };
         let action = "Read the backup's log: `journalctl -u etcd-rs-backup` on its host. A new backup first needs some \
                       time for its snapshot.";
-        Some(finding(Warning, text, action))
+        Some(finding(id, Warning, text, action))
     }
 }
 

@@ -16,11 +16,8 @@ pub(super) fn certificates(cluster: &ClusterFacts, member: &SurveyedMember) -> F
         facts.certificates.as_ref()?.iter().filter_map(|one| validity(facts, one)).collect();
     for error in facts.reload_errors.iter().flatten() {
         let text = format!("cannot use its changed TLS files, so its next start fails: {error}");
-        findings.push(finding(
-            Warning,
-            text,
-            "Repair the files. Until then, the member keeps the previous ones.",
-        ));
+        let action = "Repair the files. Until then, the member keeps the previous ones.";
+        findings.push(finding("reload-fails", Warning, text, action));
     }
     if facts.reload_errors.is_none() && !member.gaps.contains_key(&Check::Certificates) {
         findings.push(unchecked(&member.why_unknown));
@@ -28,16 +25,17 @@ pub(super) fn certificates(cluster: &ClusterFacts, member: &SurveyedMember) -> F
     for peer in peers(cluster, member) {
         findings.extend(facts.handshake_errors.get(&peer.id).map(|error| {
             let action = "Check the peer certificates and CAs of both. Restart neither until then.";
-            finding(Warning, format!("a new connection to {} fails: {error}", peer.name), action)
+            let text = format!("a new connection to {} fails: {error}", peer.name);
+            Finding { peer: peer.name.clone(), ..finding("peer-handshake-fails", Warning, text, action) }
         }));
     }
     if let Some((rejections, reason)) = facts.rejections.as_ref().filter(|(rejections, _)| *rejections > 0.0)
     {
-        findings.push(finding(
-            if *rejections >= REJECTIONS { Warning } else { Advice },
-            format!("rejected {} in the last minute: {reason}", count(*rejections, "client certificate", "client certificates")),
-            "`rejected connection` in its log has the client's address. Renew that certificate, or stop the client.",
-        ));
+        let severity = if *rejections >= REJECTIONS { Warning } else { Advice };
+        let certificates = count(*rejections, "client certificate", "client certificates");
+        let text = format!("rejected {certificates} in the last minute: {reason}");
+        let action = "`rejected connection` in its log has the client's address. Renew that certificate, or stop the client.";
+        findings.push(finding("clients-rejected", severity, text, action));
     }
     Some(findings)
 }
@@ -48,7 +46,8 @@ fn validity(facts: &MemberFacts, certificate: &Certificate) -> Option<Finding> {
     let name = format!("the certificate {subject:?} in {source}");
     if age < 0.0 && !is_spare {
         let text = format!("{name} is not valid before {}", tls::date(*not_before));
-        return Some(finding(Critical, text, "Check the clocks of this host and of the CA."));
+        let action = "Check the clocks of this host and of the CA.";
+        return Some(finding("not-yet-valid", Critical, text, action));
     }
     // cert-manager renews a certificate of 90 days when 30 are left.
     let severity = grade(-left, -21.0 * DAY, -3.0 * DAY)?;
@@ -61,10 +60,14 @@ fn validity(facts: &MemberFacts, certificate: &Certificate) -> Option<Finding> {
     // A short-lived certificate always expires soon. It is a problem when its renewal is overdue.
     let is_rotated = (age + 1.0 < facts.uptime_seconds || age + left < DAY) && left > (age + left) / 5.0;
     Some(if *is_spare {
-        finding(Advice, text, "Remove this CA from the bundle, or renew it if it is still in use.")
+        let action = "Remove this CA from the bundle, or renew it if it is still in use.";
+        finding("spare-ca", Advice, text, action)
     } else if is_rotated {
-        finding(Advice, text, "It is short-lived, so make sure that it is renewed automatically.")
+        let action = "It is short-lived, so make sure that it is renewed automatically.";
+        finding("short-lived", Advice, text, action)
     } else {
-        finding(severity, text, "Renew it. New connections fail once it has expired. See docs/security.md.")
+        let id = if left > 0.0 { "expiring" } else { "expired" };
+        let action = "Renew it. New connections fail once it has expired. See docs/security.md.";
+        finding(id, severity, text, action)
     })
 }

@@ -45,7 +45,8 @@ fn useless_url(member: &Member) -> Option<Finding> {
     let url = member.client_ur_ls.first()?;
     (member.client_ur_ls.iter().all(is_useless) && !member.peer_ur_ls.iter().all(is_useless)).then(|| {
         let action = "Set --advertise-client-urls to an address that clients reach.";
-        let mut finding = finding(Advice, format!("advertises {url}, which other hosts cannot use"), action);
+        let mut finding =
+            finding("local-url", Advice, format!("advertises {url}, which other hosts cannot use"), action);
         finding.members.push(member_name(member));
         finding
     })
@@ -66,49 +67,34 @@ impl View<'_> {
             _ if is_explained => return None,
             Ok(Responder { rejects_token: true, .. }) => {
                 let text = format!("{} rejects the tokens that {} issues", visit.url, self.home.0);
-                (NAME, finding(Warning, text, "Give all members the same --auth-token, keys and time."))
+                let action = "Give all members the same --auth-token, keys and time.";
+                (NAME, finding("token-rejected", Warning, text, action))
             }
             Ok(Responder { read_error: None, is_stalling: true, .. }) => {
                 let text = format!("{} serves small responses, but /metrics times out", visit.url);
-                (
-                    NAME,
-                    finding(
-                        Warning,
-                        text,
-                        "Check the MTU between this host and the member, and the member's load.",
-                    ),
-                )
+                let action = "Check the MTU between this host and the member, and the member's load.";
+                (NAME, finding("large-responses-lost", Warning, text, action))
             }
             Err(Obstacle::Learner) if !visit.is_given => return None,
             Err(Obstacle::Learner) => {
                 let text = format!("{} leads to a learner, which refuses most requests", visit.url);
-                (
-                    NAME,
-                    finding(
-                        Advice,
-                        text,
-                        "Promote it, or remove it from the load balancer and the clients' endpoints.",
-                    ),
-                )
+                let action = "Promote it, or remove it from the load balancer and the clients' endpoints.";
+                (NAME, finding("learner", Advice, text, action))
             }
             Ok(Responder { read_error, .. }) => {
                 let text = format!("a linearizable read at {} fails: {}", visit.url, read_error.as_ref()?);
-                (
-                    NAME,
-                    finding(Warning, text, "Check that member's log, its disk and its link to the leader."),
-                )
+                let action = "Check that member's log, its disk and its link to the leader.";
+                (NAME, finding("read-fails", Warning, text, action))
             }
             Err(Obstacle::Handshake(error)) if visit.is_given || self.fails_for_all(visit, error) => {
                 let action =
                     "Give the member a certificate for this address, from the CA that its clients trust.";
-                (
-                    "certificates",
-                    finding(Warning, format!("the TLS handshake at {} fails: {error}", visit.url), action),
-                )
+                let text = format!("the TLS handshake at {} fails: {error}", visit.url);
+                ("certificates", finding("handshake-fails", Warning, text, action))
             }
             Err(Obstacle::Other(error)) if visit.is_given => {
                 let action = "Check the member's log, its load and the firewall, or remove the URL from the clients' endpoints.";
-                (NAME, finding(Warning, format!("{} is unusable: {error}", visit.url), action))
+                (NAME, finding("unusable", Warning, format!("{} is unusable: {error}", visit.url), action))
             }
             Err(Obstacle::Handshake(error) | Obstacle::Other(error)) => {
                 (NAME, unchecked(&format!("this client cannot use {}: {error}", visit.url)))
@@ -158,17 +144,18 @@ impl View<'_> {
                 return unchecked(&format!("on this host, {url} leads to another cluster"));
             }
             let text = format!("advertises {url}, which leads to another cluster");
-            return finding(Warning, text, "Correct --advertise-client-urls or DNS.");
+            return finding("other-cluster", Warning, text, "Correct --advertise-client-urls or DNS.");
         }
         if other.is_fenced() {
             let action = "Remove it from the clients' endpoints. Do not disarm the fence.";
             return match other.read_error {
                 None => finding(
+                    "fenced-serves-reads",
                     Warning,
                     format!("{url} belongs to a fenced cluster, and serves its old data"),
                     action,
                 ),
-                Some(_) => finding(Advice, format!("{url} belongs to a fenced cluster"), action),
+                Some(_) => finding("fenced", Advice, format!("{url} belongs to a fenced cluster"), action),
             };
         }
         let are_standbys = !home.source.is_empty() && home.source == other.source;
@@ -179,7 +166,8 @@ impl View<'_> {
         }
         let action = "Their data differs, so give the clients only one of them. A restore or bootstrap without the cluster \
                       flags causes this. See docs/recovery.md.";
-        finding(Critical, format!("{home_url} and {url} belong to separate clusters"), action)
+        let text = format!("{home_url} and {url} belong to separate clusters");
+        finding("separate-clusters", Critical, text, action)
     }
 
     /// Whether a standby follows `source`, as far as this client reaches the URLs of its source.

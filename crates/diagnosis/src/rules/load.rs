@@ -20,7 +20,7 @@ pub(super) fn watchers(cluster: &ClusterFacts, member: &SurveyedMember) -> Found
     if slow > 0.0 {
         let text = format!("{} not keeping up with the events", count(slow, "watcher is", "watchers are"));
         let action = "Look for a paused or overloaded client. A compaction cancels watchers that are behind.";
-        findings.push(finding(Warning, text, action));
+        findings.push(finding("behind", Warning, text, action));
     }
     let Some(Watchers { count: all, streams, compacted }) = member.facts.watchers else {
         findings.push(unchecked(&member.why_unknown));
@@ -29,17 +29,21 @@ pub(super) fn watchers(cluster: &ClusterFacts, member: &SurveyedMember) -> Found
     if all >= LEAK {
         let text = format!("has {all:.0} watchers on {}", count(streams, "stream", "streams"));
         let action = "Look for a client that never cancels them. On etcd-rs, `top` shows their keys.";
-        findings.push(finding(by_harm(cluster), text, action));
+        findings.push(finding("too-many", by_harm(cluster), text, action));
     }
     match compacted {
         Some(..10.0) => {}
-        Some(cancelled) => findings.push(finding(
-            Advice,
-            format!("cancelled {cancelled:.0} watchers within seconds, because their revision is compacted"),
-            "If this goes on, a client retries the same revision. It must read the keys again, and watch from there.",
-        )),
+        Some(cancelled) => {
+            let text = format!(
+                "cancelled {cancelled:.0} watchers within seconds, because their revision is compacted"
+            );
+            let action = "If this goes on, a client retries the same revision. It must read the keys again, and watch from there.";
+            findings.push(finding("compacted", Advice, text, action));
+        }
         None if member.facts.history.is_some_and(|history| history.compact_revision <= 0.0) => {}
-        None => findings.push(unchecked("the member does not count watchers that a compaction has cancelled")),
+        None => {
+            findings.push(unchecked("the member does not count watchers that a compaction has cancelled"))
+        }
     }
     Some(findings)
 }
@@ -50,7 +54,7 @@ pub(super) fn leases(cluster: &ClusterFacts, member: &SurveyedMember) -> Found {
         return FINE;
     }
     let action = "Look for a client that grants a lease for each write, and neither reuses nor revokes it.";
-    found(by_harm(cluster), format!("at least {} leases have no key", about(unused)), action)
+    found("without-keys", by_harm(cluster), format!("at least {} leases have no key", about(unused)), action)
 }
 
 pub(super) fn clients(cluster: &ClusterFacts, member: &SurveyedMember) -> Found {
@@ -77,7 +81,7 @@ pub(super) fn clients(cluster: &ClusterFacts, member: &SurveyedMember) -> Found 
         let text =
             format!("{name} causes {percent:.0} % of all {what}: {calls:.0} calls/s, {}/s", size(bytes));
         (here >= 0.1 * sum)
-            .then(|| finding(severity, text, "If this load is unexpected, `top` shows the keys."))
+            .then(|| finding("dominant", severity, text, "If this load is unexpected, `top` shows the keys."))
     };
     Some(own.iter().filter_map(dominant).collect())
 }

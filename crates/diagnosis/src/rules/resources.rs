@@ -52,23 +52,21 @@ pub(super) fn quota(cluster: &ClusterFacts, member: &SurveyedMember) -> Found {
             .as_ref()
             .map(|(prefix, bytes)| format!("; {prefix:?} takes {}", size(*bytes)));
         let text = format!("the store takes {}{cause}{}", of_limit(quota), largest.unwrap_or_default());
-        findings.push(finding(severity, text, action));
+        findings.push(finding("store", severity, text, action));
     }
     if member.facts.fullest_prefix >= 0.8 {
         let text = format!("a prefix uses {:.0} % of its quota", 100.0 * member.facts.fullest_prefix);
-        findings.push(finding(
-            Warning,
-            text,
-            "`quota list` names the prefix and the limit. Delete keys, compact the history, or raise that limit.",
-        ));
+        let action = "`quota list` names the prefix and the limit. Delete keys, compact the history, or raise that limit.";
+        findings.push(finding("prefix", Warning, text, action));
     }
     Some(findings)
 }
 
 pub(super) fn disk(_: &ClusterFacts, member: &SurveyedMember) -> Found {
     let DiskSpace { free, missing, snapshot_missing, is_full } = member.facts.disk?;
-    let (severity, text) = if snapshot_missing > 0.0 {
+    let (id, severity, text) = if snapshot_missing > 0.0 {
         (
+            "no-room-for-snapshot",
             Critical,
             format!(
                 "the disk lacks {} for a snapshot, so the member cannot catch up",
@@ -76,31 +74,29 @@ pub(super) fn disk(_: &ClusterFacts, member: &SurveyedMember) -> Found {
             ),
         )
     } else if is_full {
-        (Critical, format!("the disk is too full for puts, with {} free", size(free)))
+        ("full", Critical, format!("the disk is too full for puts, with {} free", size(free)))
     } else if missing > 0.0 {
-        (Warning, format!("the disk has {} free, and should have {} more", size(free), size(missing)))
+        ("low", Warning, format!("the disk has {} free, and should have {} more", size(free), size(missing)))
     } else if let Some(path) = &member.facts.previous_data {
         let text = format!("{path} has etcd's data from before the takeover, with all secrets of that time");
-        return found(
-            Advice,
-            text,
-            "The next defragmentation removes it. To keep it, move it to your backups.",
-        );
+        let action = "The next defragmentation removes it. To keep it, move it to your backups.";
+        return found("previous-data", Advice, text, action);
     } else {
         return FINE;
     };
-    found(severity, text, "Enlarge the disk, or free space on it. See docs/space.md.")
+    found(id, severity, text, "Enlarge the disk, or free space on it. See docs/space.md.")
 }
 
 pub(super) fn memory(_: &ClusterFacts, member: &SurveyedMember) -> Found {
     let memory = member.facts.memory?;
     if let Some(severity) = grade(memory.percent(), 60.0, 95.0) {
         let action = "Raise the member's memory limit. At 100 % it refuses new keys. See docs/limits.md.";
-        return found(severity, format!("the keys in memory take {}", of_limit(memory)), action);
+        return found("keys", severity, format!("the keys in memory take {}", of_limit(memory)), action);
     }
     if member.facts.lacks_memory_limit {
         let action = "Set --memory-limit-bytes, or a limit for its container or unit.";
-        return found(Advice, "has no memory limit, and budgets for all memory of its host", action);
+        let text = "has no memory limit, and budgets for all memory of its host";
+        return found("no-limit", Advice, text, action);
     }
     FINE
 }
@@ -110,7 +106,8 @@ pub(super) fn files(_: &ClusterFacts, member: &SurveyedMember) -> Found {
     let text =
         format!("{used:.0} file descriptors are open, and the limit allows about {limit:.0} connections");
     let action = "Raise LimitNOFILE or `ulimit -n`, or find the client that leaks connections.";
-    grade(files.percent(), 80.0, 100.0).map_or(FINE, |severity| found(severity, text, action))
+    grade(files.percent(), 80.0, 100.0)
+        .map_or(FINE, |severity| found("connection-limit", severity, text, action))
 }
 
 pub(super) fn compaction(cluster: &ClusterFacts, member: &SurveyedMember) -> Found {
@@ -120,7 +117,8 @@ pub(super) fn compaction(cluster: &ClusterFacts, member: &SurveyedMember) -> Fou
         return FINE;
     }
     if peers(cluster, member).any(|peer| peer.facts.history.is_some_and(|theirs| theirs.is_automatic)) {
-        return found(Advice, "has no auto-compaction, so the history grows while it leads", action);
+        let text = "has no auto-compaction, so the history grows while it leads";
+        return found("only-on-others", Advice, text, action);
     }
     let idle = facts.uptime_seconds.min(facts.now as f64 - history.compacted_at);
     let was_compacted = history.compact_revision > 0.0;
@@ -144,8 +142,8 @@ pub(super) fn compaction(cluster: &ClusterFacts, member: &SurveyedMember) -> Fou
         text += &format!(", and has at least {} old revisions", about(old));
     }
     if fills_quota {
-        found(Warning, text + ", with over half of the quota in use", action)
+        found("overdue", Warning, text + ", with over half of the quota in use", action)
     } else {
-        found(Advice, text, action)
+        found("overdue", Advice, text, action)
     }
 }

@@ -15,13 +15,14 @@ fn exposed<'a>(urls: &'a [String], scheme: &str) -> Option<&'a String> {
 pub(super) fn tls(_: &ClusterFacts, member: &SurveyedMember) -> Found {
     let listeners = member.facts.listeners.as_ref()?;
     let action = "Use https:// URLs, unless a mesh or VPN encrypts the traffic. See docs/security.md.";
-    let ports = [("clients", &listeners.client_urls), ("peers", &listeners.peer_urls)];
-    let plain = ports.into_iter().filter(|(_, urls)| exposed(urls, "http://").is_some());
-    Some(
-        plain
-            .map(|(who, _)| finding(Advice, format!("serves {who} beyond loopback without TLS"), action))
-            .collect(),
-    )
+    let ports = [
+        ("plain-clients", "clients", &listeners.client_urls),
+        ("plain-peers", "peers", &listeners.peer_urls),
+    ];
+    let plain = ports.into_iter().filter(|(_, _, urls)| exposed(urls, "http://").is_some());
+    let findings = plain
+        .map(|(id, who, _)| finding(id, Advice, format!("serves {who} beyond loopback without TLS"), action));
+    Some(findings.collect())
 }
 
 pub(super) fn auth(cluster: &ClusterFacts, member: &SurveyedMember) -> Found {
@@ -37,22 +38,30 @@ pub(super) fn auth(cluster: &ClusterFacts, member: &SurveyedMember) -> Found {
     let clients = match (verifies(&listeners.client_urls, listeners.verifies_clients), cluster.has_auth) {
         (None, _) | (_, Some(true)) => None,
         (_, None) => Some(unknown()),
-        (Some(Some(false)), _) => {
-            Some(finding(Advice, "accepts clients beyond loopback without authentication", for_clients))
-        }
+        (Some(Some(false)), _) => Some(finding(
+            "open-to-clients",
+            Advice,
+            "accepts clients beyond loopback without authentication",
+            for_clients,
+        )),
         // kube-apiserver needs full access, and logs in by its certificate alone.
         (Some(Some(true)), _) if cluster.has_kubernetes => None,
         (Some(None), _) if cluster.has_kubernetes => Some(unknown()),
-        (Some(_), _) => Some(finding(Advice, "gives each client that connects full access", for_clients)),
+        (Some(_), _) => {
+            Some(finding("full-access", Advice, "gives each client that connects full access", for_clients))
+        }
     };
     let for_peers = "The peer port exposes all data. Use only https:// peer URLs with --peer-trusted-ca-file, unless a \
                      mesh or firewall limits access.";
     let peers = match verifies(&listeners.peer_urls, listeners.verifies_peers) {
         None | Some(Some(true)) => None,
         Some(None) => Some(unknown()),
-        Some(Some(false)) => {
-            Some(finding(Advice, "accepts peers beyond loopback without authentication", for_peers))
-        }
+        Some(Some(false)) => Some(finding(
+            "open-to-peers",
+            Advice,
+            "accepts peers beyond loopback without authentication",
+            for_peers,
+        )),
     };
     Some(clients.into_iter().chain(peers).collect())
 }
@@ -60,22 +69,24 @@ pub(super) fn auth(cluster: &ClusterFacts, member: &SurveyedMember) -> Found {
 pub(super) fn voters(cluster: &ClusterFacts) -> Vec<Finding> {
     let voters: Vec<_> = super::voters(cluster).filter(|_| !cluster.is_partial).collect();
     let mut findings = Vec::from_iter(match voters.len() {
-        1 => Some(finding(Advice, "a single voter survives no failure", "Add two members on other hosts.")),
+        1 => Some(finding(
+            "single",
+            Advice,
+            "a single voter survives no failure",
+            "Add two members on other hosts.",
+        )),
         all if all % 2 == 1 || all == 0 => None,
         all => {
             let text = format!("{all} voters survive no more failures than {}", all - 1);
-            Some(finding(Advice, text, "Add or remove a voter, so that their number is odd."))
+            Some(finding("even", Advice, text, "Add or remove a voter, so that their number is odd."))
         }
     });
     let hosts: Vec<_> = voters.iter().filter_map(|voter| Some(host(voter.peer_url.as_ref()?))).collect();
     let on = |name: &String| hosts.iter().filter(|other| *other == name).count();
     if let Some(name) = hosts.iter().find(|name| on(name) > 1 && 2 * on(name) >= voters.len()) {
         let text = format!("{} of {} voters are on the host {name}", on(name), voters.len());
-        findings.push(finding(
-            Advice,
-            text,
-            "Give each member its own host, or the quorum fails with that host.",
-        ));
+        let action = "Give each member its own host, or the quorum fails with that host.";
+        findings.push(finding("shared-host", Advice, text, action));
     }
     findings
 }
@@ -95,7 +106,7 @@ pub(super) fn versions(cluster: &ClusterFacts, member: &SurveyedMember) -> Found
     if own == usual {
         return FINE;
     }
-    found(Advice, format!("runs {own}, but {other} runs {usual}"), "Finish the rolling upgrade.")
+    found("differs", Advice, format!("runs {own}, but {other} runs {usual}"), "Finish the rolling upgrade.")
 }
 
 pub(super) fn limits(cluster: &ClusterFacts, member: &SurveyedMember) -> Found {
@@ -108,7 +119,8 @@ pub(super) fn limits(cluster: &ClusterFacts, member: &SurveyedMember) -> Found {
         };
         let text = format!("{name} is {own}, but {usual} on {other}");
         differs.then(|| {
-            finding(Advice, text, "Give all members the same value, so that a failover changes nothing.")
+            let action = "Give all members the same value, so that a failover changes nothing.";
+            finding("differs", Advice, text, action)
         })
     });
     (!member.facts.limits.is_empty()).then(|| differing.collect())
@@ -126,7 +138,8 @@ pub(super) fn clocks(cluster: &ClusterFacts, member: &SurveyedMember) -> Found {
     };
     let side = if own > usual { "ahead of" } else { "behind" };
     let text = format!("its clock is {} {side} the clock of {other}", time(own.abs_diff(usual) as f64));
-    found(severity, text, "Synchronise the clocks with NTP. Tokens and certificates depend on them.")
+    let action = "Synchronise the clocks with NTP. Tokens and certificates depend on them.";
+    found("differs", severity, text, action)
 }
 
 /// A green report must not suggest that the cluster has a backup or alerts.

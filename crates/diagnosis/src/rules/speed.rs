@@ -28,7 +28,7 @@ pub(super) fn fsync(_: &ClusterFacts, member: &SurveyedMember) -> Found {
     };
     if current_seconds > STALL_SECONDS.max(2.0 * latency.mean().unwrap_or(0.0)) {
         let text = format!("an fsync has not returned for {}", time(current_seconds));
-        return found(Critical, text, "Check the disk, its I/O limits and the kernel log.");
+        return found("hangs", Critical, text, "Check the disk, its I/O limits and the kernel log.");
     }
     let Some(mean) = latency.mean() else { return Some(vec![unchecked("there was no recent write")]) };
     match grade(mean, FSYNC_SECONDS, STALL_SECONDS) {
@@ -37,9 +37,10 @@ pub(super) fn fsync(_: &ClusterFacts, member: &SurveyedMember) -> Found {
             Some(vec![unchecked("the member waits too long for a core to time its disk")])
         }
         Some(severity) if latency.seconds >= FSYNC_TOTAL_SECONDS => {
-            found(severity, format!("an fsync takes {} on average", time(mean)), action)
+            found("slow", severity, format!("an fsync takes {} on average", time(mean)), action)
         }
         _ if stalls > 0.0 => found(
+            "stalls",
             Warning,
             format!("{} took over 1 s in the last minute", count(stalls, "fsync", "fsyncs")),
             action,
@@ -63,21 +64,19 @@ pub(super) fn cpu(cluster: &ClusterFacts, member: &SurveyedMember) -> Found {
     {
         let text =
             format!("its CPU limit throttled it in {} % of the recent scheduler periods", periods.percent());
-        return found(Warning, text, "Raise or remove the CPU limit of its container or unit.");
+        return found("throttled", Warning, text, "Raise or remove the CPU limit of its container or unit.");
     }
     if let Some(times) = starvation(member) {
         let action = "Move other work off its host, or raise its CPU request, weight or priority.";
         let severity = if times >= STARVED_WAIT_PER_RUN { Warning } else { by_harm(cluster) };
-        return found(severity, format!("waits for a core {times:.0} times as long as it runs"), action);
+        let text = format!("waits for a core {times:.0} times as long as it runs");
+        return found("starved", severity, text, action);
     }
     let CpuTime { running, waiting, cores } = member.facts.cpu?;
     if cores > 0.0 && running >= 0.8 * cores {
         let text = format!("uses {running:.1} of {}", count(cores, "core", "cores"));
-        return found(
-            by_harm(cluster),
-            text,
-            "Add cores, or reduce the load. On etcd-rs, `top` shows the busiest clients.",
-        );
+        let action = "Add cores, or reduce the load. On etcd-rs, `top` shows the busiest clients.";
+        return found("saturated", by_harm(cluster), text, action);
     }
     waiting.map_or_else(|| Some(vec![unchecked("the member does not report its wait for a core")]), |_| FINE)
 }
@@ -110,7 +109,7 @@ pub(super) fn round_trip(cluster: &ClusterFacts, member: &SurveyedMember) -> Fou
         blamed.map(|(peer, seconds)| format!("{} to {}", time(*seconds), peer.name)).collect();
     if !times.is_empty() {
         let action = "Check its network and CPU. If it is far away, raise --heartbeat-interval and --election-timeout.";
-        return found(Warning, format!("a round trip takes {}", times.join(", ")), action);
+        return found("slow", Warning, format!("a round trip takes {}", times.join(", ")), action);
     }
     if peers(cluster, member).any(|peer| between(member, peer).is_none()) {
         return Some(vec![unchecked("not every link was measured recently")]);
@@ -131,8 +130,9 @@ pub(super) fn by_harm(cluster: &ClusterFacts) -> Severity {
 pub(super) fn writes(_: &ClusterFacts, member: &SurveyedMember) -> Found {
     member.facts.writes?;
     let action = "If no other finding explains it, look for large requests under `request stats` in the log.";
-    slow_writes(member)
-        .map_or(FINE, |mean| found(Warning, format!("a write takes {} on average", time(mean)), action))
+    slow_writes(member).map_or(FINE, |mean| {
+        found("slow", Warning, format!("a write takes {} on average", time(mean)), action)
+    })
 }
 
 /// A few reads a second can cost as much as thousands, if each scans many keys.
@@ -145,5 +145,5 @@ pub(super) fn reads(cluster: &ClusterFacts, member: &SurveyedMember) -> Found {
         _ => Warning,
     };
     let action = "If no other finding explains it, look for large ranges under `request stats` in the log.";
-    found(severity, format!("a read takes {} on average", time(reads.seconds / reads.count)), action)
+    found("slow", severity, format!("a read takes {} on average", time(reads.seconds / reads.count)), action)
 }

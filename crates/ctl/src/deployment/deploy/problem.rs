@@ -33,14 +33,12 @@ pub(super) struct Problem {
 }
 
 impl Problem {
-    /// Reads the JSON of `check cluster`. The members may run any release from 0.1.4 on, so only the text tells the findings
-    /// of one check apart.
+    /// Reads the JSON of `check cluster`.
     pub(super) fn list(report: &Value) -> Vec<Self> {
         let mut problems = Vec::new();
         for finding in report["findings"].as_array().into_iter().flatten() {
-            let [check, severity, text] =
-                ["check", "severity", "text"].map(|name| finding[name].as_str().unwrap_or_default());
-            let Some(kind) = kind(check, severity == "critical", text) else { continue };
+            let Some(kind) = kind(finding) else { continue };
+            let text = field(finding, "text");
             if let ProblemKind::Alarm(_) = kind {
                 problems.push(Self { member: String::new(), kind, text: text.to_owned() });
                 continue;
@@ -85,23 +83,34 @@ impl Problem {
     }
 }
 
-fn kind(check: &str, is_critical: bool, text: &str) -> Option<ProblemKind> {
-    match check {
-        "alarms" => Some(ProblemKind::Alarm(text.to_owned())),
-        "agreement" => Some(ProblemKind::Divergence),
-        "certificates" => {
-            let peer = text.strip_prefix("a new connection to ").and_then(|rest| rest.split_once(" fails: "));
-            let is_outdated =
-                is_critical && (text.contains(" ago, at ") || text.contains(" is not valid before "));
-            let is_unusable = is_outdated || text.starts_with("cannot use its changed TLS files");
-            peer.map(|(peer, _)| ProblemKind::Handshake(peer.to_owned()))
-                .or(is_unusable.then_some(ProblemKind::TlsFile))
+fn field<'a>(finding: &'a Value, name: &str) -> &'a str {
+    finding[name].as_str().unwrap_or_default()
+}
+
+fn kind(finding: &Value) -> Option<ProblemKind> {
+    let is_critical = finding["severity"] == "critical";
+    match (field(finding, "check"), field(finding, "id")) {
+        ("alarms", _) => Some(ProblemKind::Alarm(field(finding, "text").to_owned())),
+        ("agreement", _) => Some(ProblemKind::Divergence),
+        ("certificates", "peer-handshake-fails") => {
+            Some(ProblemKind::Handshake(field(finding, "peer").to_owned()))
         }
-        _ => LIMITS
+        ("certificates", "expired" | "not-yet-valid" | "reload-fails") => Some(ProblemKind::TlsFile),
+        ("certificates", "") => kind_by_text(field(finding, "text"), is_critical),
+        (check, _) => LIMITS
             .iter()
             .find(|(name, _)| is_critical && *name == check)
             .map(|(_, variable)| ProblemKind::Full(variable)),
     }
+}
+
+/// A finding of 0.2.0 has no id, so only its text tells what is wrong with the certificates.
+fn kind_by_text(text: &str, is_critical: bool) -> Option<ProblemKind> {
+    let peer = text.strip_prefix("a new connection to ").and_then(|rest| rest.split_once(" fails: "));
+    let is_outdated = is_critical && (text.contains(" ago, at ") || text.contains(" is not valid before "));
+    let is_unusable = is_outdated || text.starts_with("cannot use its changed TLS files");
+    peer.map(|(peer, _)| ProblemKind::Handshake(peer.to_owned()))
+        .or(is_unusable.then_some(ProblemKind::TlsFile))
 }
 
 #[cfg(any(test, feature = "fuzzing"))]
@@ -134,7 +143,16 @@ mod tests {
             cluster.members.push(member);
         }
         edit(&mut cluster.members);
-        Problem::list(&diagnosis::json(&diagnosis::diagnose(&cluster)))
+        let mut report = diagnosis::diagnose(&cluster);
+        let problems = Problem::list(&diagnosis::json(&report));
+
+        for finding in &mut report.findings {
+            finding.id.clear();
+            finding.peer.clear();
+        }
+        let without_ids = Problem::list(&diagnosis::json(&report));
+        assert_eq!(format!("{without_ids:?}"), format!("{problems:?}"), "the report of 0.2.0");
+        problems
     }
 
     fn certificate(first_day: i64, last_day: i64) -> Option<Vec<Certificate>> {

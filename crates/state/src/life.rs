@@ -39,17 +39,19 @@ struct LifeRecord {
     /// The incarnation of each member, by id. The state also keeps the incarnations of removed members.
     #[prost(btree_map = "fixed64, fixed64", tag = "2")]
     incarnations: BTreeMap<u64, u64>,
-    /// The last member that was started with `--force-new-cluster`, and the random number of that start.
+    /// The last member that was started with `--force-new-cluster`.
     #[prost(fixed64, tag = "3")]
     forced_member: u64,
+    /// The random number of that forced start.
     #[prost(fixed64, tag = "4")]
     forced_mark: u64,
     /// Whether the state is restored, and waits for its [raise](crate::raise).
     #[prost(bool, tag = "5")]
     is_raise_due: bool,
-    /// The revisions before and after the raise of the last forced start that had one.
+    /// The revision before the raise of the last forced start that had one.
     #[prost(int64, tag = "6")]
     forced_from: i64,
+    /// The revision after that raise.
     #[prost(int64, tag = "7")]
     forced_to: i64,
 }

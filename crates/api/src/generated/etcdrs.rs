@@ -9,14 +9,16 @@ pub struct Batch {
     #[prost(uint64, tag = "2")]
     pub proposer: u64,
 }
+/// One command, with what each member needs to apply it in the same way.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Request {
     /// Chosen by the proposing member to match the result with its waiting caller.
     #[prost(uint64, tag = "1")]
     pub id: u64,
-    /// The authenticated user, and the auth revision at which the proposing member authenticated it.
+    /// The authenticated user; empty without authentication.
     #[prost(string, tag = "2")]
     pub username: ::prost::alloc::string::String,
+    /// The auth revision at which the proposing member authenticated the user.
     #[prost(uint64, tag = "3")]
     pub auth_revision: u64,
     /// The request has no effect in an entry of another term, 0 for any term. Requests that a leader creates by
@@ -99,11 +101,13 @@ pub struct Author {
     /// In microseconds since 1970.
     #[prost(fixed64, tag = "1")]
     pub time: u64,
+    /// The network address of the client.
     #[prost(bytes = "bytes", tag = "2")]
     pub address: ::prost::bytes::Bytes,
+    /// Identifies the client's certificate, if the client presented one.
     #[prost(bytes = "bytes", tag = "3")]
     pub certificate: ::prost::bytes::Bytes,
-    /// The way in, such as "grpc".
+    /// The API that the client used, such as "grpc".
     #[prost(bytes = "bytes", tag = "4")]
     pub via: ::prost::bytes::Bytes,
     /// The user, if it is not the one whose permissions apply.
@@ -116,6 +120,7 @@ pub struct BatchAuthors {
     #[prost(message, repeated, tag = "1")]
     pub requests: ::prost::alloc::vec::Vec<RequestAuthor>,
 }
+/// The fields of a Request that the audit log needs, with the same field numbers.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RequestAuthor {
     #[prost(bytes = "bytes", tag = "2")]
@@ -193,7 +198,7 @@ pub struct MembersFound {
 pub struct MemberPublish {
     #[prost(message, optional, tag = "1")]
     pub member: ::core::option::Option<super::etcdserverpb::Member>,
-    /// Tells this data directory from others with the same member id; 0 in entries of early releases.
+    /// Distinguishes this data directory from others with the same member id; 0 in entries of early releases.
     #[prost(fixed64, tag = "2")]
     pub incarnation: u64,
 }
@@ -212,6 +217,7 @@ pub struct MemberRemove {
 pub struct MemberUpdate {
     #[prost(uint64, tag = "1")]
     pub id: u64,
+    /// Replaces all peer URLs of the member.
     #[prost(string, repeated, tag = "2")]
     pub peer_urls: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
@@ -224,9 +230,10 @@ pub struct MemberPromote {
 /// Removes all other members, after a surviving member was forced to form its own cluster.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct MembersKeep {
+    /// The surviving member.
     #[prost(message, optional, tag = "1")]
     pub member: ::core::option::Option<super::etcdserverpb::Member>,
-    /// A random number that tells the members of the new cluster from those of the old one.
+    /// A random number that distinguishes the new cluster's members from the old cluster's members.
     #[prost(fixed64, tag = "2")]
     pub mark: u64,
 }
@@ -245,6 +252,7 @@ pub struct RevisionRaise {
 pub struct QuotaAlarm {
     #[prost(uint64, tag = "1")]
     pub member_id: u64,
+    /// True raises the alarm, and false disarms it.
     #[prost(bool, tag = "2")]
     pub raised: bool,
 }
@@ -278,6 +286,7 @@ pub struct StandbyRecord {
     /// Counts how often the cluster has begun and ceased to follow a source.
     #[prost(uint64, tag = "2")]
     pub generation: u64,
+    /// The cluster that the standby follows, or followed before its promotion.
     #[prost(message, optional, tag = "3")]
     pub source: ::core::option::Option<StandbySource>,
     /// A random number that is part of the ids of this cluster's fences.
@@ -292,6 +301,7 @@ pub struct StandbyRecord {
     /// Why the standby has stopped following; empty while it follows.
     #[prost(string, tag = "7")]
     pub stopped: ::prost::alloc::string::String,
+    /// The last comparison that found the standby equal to its source.
     #[prost(message, optional, tag = "8")]
     pub comparison: ::core::option::Option<StandbyComparison>,
 }
@@ -341,6 +351,7 @@ pub mod standby_record {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StandbySource {
+    /// The client URLs of the source.
     #[prost(string, repeated, tag = "1")]
     pub urls: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(uint64, tag = "2")]
@@ -377,6 +388,7 @@ pub mod standby_command {
         /// An observation of the change stream.
         #[prost(bytes, tag = "3")]
         Observation(::prost::bytes::Bytes),
+        /// Replaces all users and roles. It has no effect during an attempt to promote.
         #[prost(message, tag = "4")]
         Users(super::StandbyUsers),
         /// The source has granted a lease whose id the client chose.
@@ -385,16 +397,19 @@ pub mod standby_command {
         /// The source has compacted this revision. This step takes effect in every generation.
         #[prost(int64, tag = "6")]
         Compact(i64),
+        /// Records a successful comparison.
         #[prost(message, tag = "7")]
         Compared(super::StandbyComparison),
         /// Stops following, for this reason.
         #[prost(string, tag = "8")]
         Stop(::prost::alloc::string::String),
-        /// Begins or ends the attempt to promote whose fence has this number.
+        /// Begins an attempt to promote. The number of its fence must be one above StandbyRecord.fences.
         #[prost(uint32, tag = "9")]
         Begin(u32),
+        /// Ends the current attempt, whose fence has this number, without a promotion.
         #[prost(uint32, tag = "10")]
         Abort(u32),
+        /// Completes the current attempt, and makes this cluster the primary.
         #[prost(message, tag = "11")]
         Promote(super::StandbyPromotion),
         /// Promotes without a fence, and raises the revision by this number.
@@ -403,6 +418,7 @@ pub mod standby_command {
         /// Fences this cluster. The number becomes its tag if it has none.
         #[prost(uint32, tag = "13")]
         Fence(u32),
+        /// Makes this cluster a standby, or gives a standby another source.
         #[prost(message, tag = "14")]
         Follow(super::StandbyFollow),
     }
@@ -430,8 +446,10 @@ pub mod standby_users {
 /// The state of the fenced source.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct StandbyPromotion {
+    /// The number of the fence, which must belong to the current attempt.
     #[prost(uint32, tag = "1")]
     pub fence: u32,
+    /// The last revision of the source. The promotion has no effect unless the standby has exactly this revision.
     #[prost(int64, tag = "2")]
     pub revision: i64,
     /// An observation with all leases and quotas.
@@ -467,10 +485,10 @@ pub struct DowngradeSet {
 /// A request from one member to another, usually to the leader.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PeerRequest {
-    /// With member_status, these ask for the fields of the response that have the same names.
+    /// With member_status: asks for PeerResponse.facts.
     #[prost(bool, tag = "100")]
     pub facts: bool,
-    /// An etcdrs.v1.TopRequest.
+    /// With member_status: an encoded etcdrs.v1.TopRequest, which asks for PeerResponse.load.
     #[prost(bytes = "bytes", optional, tag = "101")]
     pub load: ::core::option::Option<::prost::bytes::Bytes>,
     #[prost(oneof = "peer_request::Request", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10")]
@@ -545,6 +563,7 @@ pub mod peer_response {
 /// An error status to return to the client.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Refusal {
+    /// The gRPC status code.
     #[prost(uint32, tag = "1")]
     pub code: u32,
     #[prost(string, tag = "2")]
@@ -567,8 +586,9 @@ pub struct LeasesKeepAlive {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LeasesKeptAlive {
-    /// The time to live of each lease in seconds, in the order of the ids: 0 if there is no such lease, and -1 if it has expired and
-    /// waits for its revocation, for which only a request for this lease alone waits, too.
+    /// The time to live of each lease in seconds, in the order of the ids. 0 means that there is no such lease. -1
+    /// means that the lease has expired and is not revoked yet; only a request for that lease alone waits for the
+    /// revocation.
     #[prost(int64, repeated, tag = "1")]
     pub ttls: ::prost::alloc::vec::Vec<i64>,
 }
@@ -602,6 +622,7 @@ pub struct MemberStatus {
 pub struct AppliedHash {
     #[prost(uint64, tag = "1")]
     pub index: u64,
+    /// The rolling hash of the entries applied up to `index`. It is equal on all healthy members.
     #[prost(uint64, tag = "2")]
     pub hash: u64,
 }
@@ -619,9 +640,11 @@ pub struct Diverged {
     /// The receiver's hash.
     #[prost(uint64, tag = "2")]
     pub hash: u64,
+    /// The majority's hash.
     #[prost(uint64, tag = "3")]
     pub majority: u64,
 }
+/// The response to Diverged.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Fenced {
     /// Whether the member stops because of the difference. If false, its state has changed since.

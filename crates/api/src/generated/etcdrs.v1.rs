@@ -283,7 +283,7 @@ pub struct KeyLoad {
     #[prost(double, tag = "2")]
     pub refused: f64,
 }
-/// The requests that one user sends to this member from one host, per second. They are estimated as those of Heat.
+/// The requests that one user sends to this member from one host, per second. They are estimated as in Heat.
 /// Each call counts, and each new watch and keep-alive in a stream. Logins and changes of leases are writes.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ClientLoad {
@@ -454,8 +454,8 @@ pub mod standby_status_response {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StandbyPromoteRequest {
-    /// Take over even if the source cannot be fenced. Writes that the standby lacks are lost.
-    /// The revision is raised by a billion, and the history is compacted.
+    /// Promote even if the source cannot be fenced. Writes that the standby lacks are lost. The revision is raised by
+    /// a billion, and the history is compacted.
     #[prost(bool, tag = "1")]
     pub force: bool,
     /// Promote although other clients watch the source, or its watchers cannot be counted.
@@ -945,7 +945,7 @@ pub mod store_client {
                 .insert(GrpcMethod::new("etcdrs.v1.Store", "StandbyStatus"));
             self.inner.unary(req, path, codec).await
         }
-        /// Fences the source of a standby, and takes over its writes. If this fails, the source is as before within a few
+        /// Fences the source, and makes this standby the primary. If this fails, the source is as before within a few
         /// seconds. This call and the next two need the role root, and can be repeated.
         pub async fn standby_promote(
             &mut self,

@@ -30,11 +30,13 @@ pub(crate) type LogNumbers = BTreeMap<u64, u64>;
 
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct RosterRecord {
+    /// The random number of each member's log, by member id. A number never changes once it is stored.
     #[prost(btree_map = "uint64, fixed64", tag = "1")]
     logs: LogNumbers,
     /// The newest committed membership that this member has seen.
     #[prost(message, optional, tag = "2")]
     position: Option<LogIdRecord>,
+    /// The ids of the members at `position`.
     #[prost(uint64, repeated, tag = "3")]
     members: Vec<u64>,
     /// The members that only earlier memberships have.

@@ -33,12 +33,16 @@ pub(crate) const MESSAGE_BYTES: usize = 256 << 20;
 /// Entries that follow `previous` without gaps. Without entries this is a heartbeat.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct AppendRequest {
+    /// The vote by which the sender leads. A receiver with a higher vote refuses the request.
     #[prost(message, optional, tag = "1")]
     pub(crate) vote: Option<VoteRecord>,
+    /// The entry before `entries`, which the receiver must have; `None` at the start of the log.
     #[prost(message, optional, tag = "2")]
     pub(crate) previous: Option<LogIdRecord>,
+    /// The entries to append. Their indexes follow from `previous`.
     #[prost(message, repeated, tag = "3")]
     pub(crate) entries: Vec<EntryRecord>,
+    /// The last entry that the leader knows to be committed. Its term is at most the term of `vote`.
     #[prost(message, optional, tag = "4")]
     pub(crate) committed: Option<LogIdRecord>,
     /// In a heartbeat and at the start of a stream: the [time](crate::network::leader_clock) by the leader's clock.
@@ -53,6 +57,8 @@ pub(crate) struct AppendRequest {
 /// refused.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct AppendResponse {
+    /// The receiver's log equals the leader's log up to this entry. It counts only without `conflict` and
+    /// `higher_vote`.
     #[prost(message, optional, tag = "1")]
     pub(crate) matching: Option<LogIdRecord>,
     /// The receiver has a different entry at this position, or none.
@@ -71,9 +77,11 @@ pub(crate) struct AppendResponse {
     /// In an answer to a heartbeat: how long the receiver takes for a write to its log.
     #[prost(uint64, tag = "6")]
     pub(crate) write_millis: u64,
-    /// In an answer to a heartbeat: the receiver's priority for the [policy](crate::leader::policy), and whether it rests.
+    /// In an answer to a heartbeat: the receiver's priority for the [policy](crate::leader::policy).
     #[prost(uint32, tag = "7")]
     pub(crate) priority: u32,
+    /// In an answer to a heartbeat: the receiver recently gave up leadership for a fault of its own, so the policy
+    /// avoids it as a successor.
     #[prost(bool, tag = "8")]
     pub(crate) rests: bool,
     /// In an answer to a heartbeat: how many voters the receiver reaches.
@@ -81,13 +89,16 @@ pub(crate) struct AppendResponse {
     pub(crate) reached: u32,
 }
 
+/// A request for a vote, or the response to it.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct VoteMessage {
+    /// In a request: the candidate and its term. In a response: the voter's current vote.
     #[prost(message, optional, tag = "1")]
     pub(crate) vote: Option<VoteRecord>,
+    /// The last entry in the sender's log. A voter refuses a candidate whose log is less up to date than its own.
     #[prost(message, optional, tag = "2")]
     pub(crate) last: Option<LogIdRecord>,
-    /// In a request: whether the leader asked the candidate to take over.
+    /// In a request: whether the leader asked the candidate to campaign.
     #[prost(bool, tag = "3")]
     pub(crate) transfer: bool,
     /// In a request: whether this is a pre-vote.
@@ -98,12 +109,16 @@ pub(crate) struct VoteMessage {
     pub(crate) granted: bool,
 }
 
+/// Asks a voter to start an election at once, as the sender's successor.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct TransferRequest {
+    /// The vote by which the sender leads.
     #[prost(message, optional, tag = "1")]
     pub(crate) vote: Option<VoteRecord>,
+    /// The id of the successor.
     #[prost(uint64, tag = "2")]
     pub(crate) to: u64,
+    /// The last entry in the leader's log. The successor refuses if it lacks this entry.
     #[prost(message, optional, tag = "3")]
     pub(crate) last: Option<LogIdRecord>,
 }
@@ -145,12 +160,15 @@ pub(crate) struct ReadIndexRequest {
 
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct ReadIndexResponse {
+    /// The sender of the request may read once it has applied the entry at this index.
     #[prost(uint64, tag = "1")]
     pub(crate) index: u64,
 }
 
+/// Entries that a follower forwards to the leader.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct ProposeRequest {
+    /// The application data of the first entry.
     #[prost(bytes = "bytes", tag = "1")]
     pub(crate) data: Bytes,
     /// When no caller waits for the entry any more, by the [receiver's clock](crate::network::leader_clock); 0 if the
@@ -181,8 +199,10 @@ pub(crate) struct ProposeResponse {
     pub(crate) more: Vec<Self>,
 }
 
+/// A request from the application of one member to the application of another, or the response to it.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct CallMessage {
+    /// The application's bytes, which the log does not interpret.
     #[prost(bytes = "bytes", tag = "1")]
     pub(crate) body: Bytes,
     /// In a response: the error of the application.
@@ -197,6 +217,7 @@ pub(crate) struct PingMessage {}
 /// A large [`PingMessage`]. The member that gets it skips the unknown field.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct PaddedPing {
+    /// Only the length matters.
     #[prost(bytes = "bytes", tag = "1000")]
     pub(crate) padding: Bytes,
 }
@@ -215,6 +236,7 @@ pub(crate) struct PingResponse {
 /// Says [which process](super::callers) runs a member. The request is a [`PingMessage`].
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct IdentifyResponse {
+    /// The random number of the responding process.
     #[prost(fixed64, tag = "1")]
     pub(crate) process: u64,
 }
@@ -222,6 +244,7 @@ pub(crate) struct IdentifyResponse {
 /// The next bytes of a [tunnel](super::tunnels), in either direction.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct TunnelBytes {
+    /// A piece of the tunnelled connection, with arbitrary boundaries.
     #[prost(bytes = "bytes", tag = "1")]
     pub(crate) bytes: Bytes,
 }
@@ -229,8 +252,10 @@ pub(crate) struct TunnelBytes {
 /// A file in a snapshot.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub(crate) struct FileRecord {
+    /// The name within the snapshot's directory.
     #[prost(string, tag = "1")]
     pub(crate) name: String,
+    /// The size of the whole file in bytes.
     #[prost(uint64, tag = "2")]
     pub(crate) size: u64,
 }
@@ -238,13 +263,16 @@ pub(crate) struct FileRecord {
 /// The position and the files of a snapshot.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct SnapshotOffer {
+    /// The vote by which the sender leads.
     #[prost(message, optional, tag = "1")]
     pub(crate) vote: Option<VoteRecord>,
+    /// The last entry that the snapshot contains.
     #[prost(message, optional, tag = "2")]
     pub(crate) last: Option<LogIdRecord>,
     /// The encoded membership, as applications store it.
     #[prost(bytes = "bytes", tag = "3")]
     pub(crate) membership: Bytes,
+    /// All files of the snapshot. Later messages refer to a file by its position in this list.
     #[prost(message, repeated, tag = "4")]
     pub(crate) files: Vec<FileRecord>,
     /// The offer of the sender's application.
@@ -255,9 +283,10 @@ pub(crate) struct SnapshotOffer {
     pub(crate) is_repeated: bool,
 }
 
-/// The size of each file that exists from an earlier attempt, in the order of the offer.
+/// The response to a [`SnapshotOffer`].
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct SnapshotHave {
+    /// How many bytes of each file the receiver has from an earlier attempt, in the order of the offer.
     #[prost(uint64, repeated, tag = "1")]
     pub(crate) bytes: Vec<u64>,
     /// The response to an earlier attempt, if that attempt has installed the snapshot.
@@ -268,8 +297,10 @@ pub(crate) struct SnapshotHave {
 /// A chunk of a file. Files are sent in the order of the offer, and the chunks of each file in order.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct SnapshotPiece {
+    /// The position of the file in [`SnapshotOffer::files`].
     #[prost(uint32, tag = "1")]
     pub(crate) file: u32,
+    /// The bytes that follow what the receiver has of this file.
     #[prost(bytes = "bytes", tag = "2")]
     pub(crate) data: Bytes,
     /// In the last chunk of a file: the CRC-32C of the whole file.
@@ -277,8 +308,10 @@ pub(crate) struct SnapshotPiece {
     pub(crate) checksum: Option<u32>,
 }
 
+/// The response to the last [`SnapshotPiece`].
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct SnapshotDone {
+    /// The receiver's current vote. If it is higher than the offer's vote, the sender no longer leads.
     #[prost(message, optional, tag = "1")]
     pub(crate) vote: Option<VoteRecord>,
 }

@@ -30,6 +30,7 @@ const BACKOFF: Duration = Duration::from_millis(50);
 /// The response is empty on success. Otherwise it says what the change waits for. An error is final.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct ChangeRequest {
+    /// The id of the member to add, update or remove.
     #[prost(uint64, required, tag = "1")]
     pub(super) id: u64,
     /// The URL of the member; `None` removes the member.

@@ -31,8 +31,10 @@ pub(crate) struct MemberReport {
     /// The checksum of the member's initial state, until the members have agreed on one.
     #[prost(fixed32, optional, tag = "2")]
     pub(super) initial_checksum: Option<u32>,
+    /// The member has announced a save of its machine, so the others postpone their saves.
     #[prost(bool, tag = "3")]
     pub(super) is_saving: bool,
+    /// The member is shutting down, so it is no successor for the leader.
     #[prost(bool, tag = "4")]
     pub(super) is_stopping: bool,
     /// The disk space that the member lacks for a snapshot.

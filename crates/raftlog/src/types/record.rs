@@ -25,10 +25,13 @@ pub(crate) enum DecodeError {
 /// An entry without its index, which is its key on disk, or follows from the previous entries in a message.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct EntryRecord {
+    /// The term of the leader that created the entry.
     #[prost(uint64, tag = "1")]
     term: u64,
+    /// The application's bytes.
     #[prost(bytes = "bytes", tag = "2")]
     data: Bytes,
+    /// The new membership, if the entry changes it.
     #[prost(message, optional, tag = "3")]
     membership: Option<MembershipRecord>,
 }
@@ -53,10 +56,12 @@ struct VotersRecord {
 struct MemberRecord {
     #[prost(uint64, tag = "1")]
     id: u64,
+    /// The URLs at which the other members call this member.
     #[prost(string, repeated, tag = "2")]
     peer_urls: Vec<String>,
 }
 
+/// The position of an entry. Two logs with the same position are equal up to that entry.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub(crate) struct LogIdRecord {
     #[prost(uint64, tag = "1")]
@@ -65,10 +70,13 @@ pub(crate) struct LogIdRecord {
     pub(crate) index: u64,
 }
 
+/// The candidate that a member supports in a term.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub(crate) struct VoteRecord {
+    /// The term of the election. A member's stored term never decreases.
     #[prost(uint64, tag = "1")]
     term: u64,
+    /// The member id of the candidate.
     #[prost(uint64, tag = "2")]
     pub(crate) candidate: u64,
     /// Whether a quorum granted the vote, which means that the candidate leads.

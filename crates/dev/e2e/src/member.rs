@@ -14,7 +14,8 @@ use api::health::health_client::HealthClient;
 use api::v3electionpb::election_client::ElectionClient;
 use api::v3lockpb::lock_client::LockClient;
 use proxy::{GrpcProxy, GrpcProxyOptions};
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::io::retry_on_intr;
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 use server::Server;
 use tempfile::TempDir;
 use tonic::transport::{Channel, Endpoint};
@@ -593,6 +594,12 @@ pub fn send_signal(process: &Child, signal: &str) {
     };
     let sent = kill_process(Pid::from_child(process), number);
     sent.unwrap_or_else(|error| panic!("sending {signal}: {error}"));
+    if number == Signal::STOP {
+        // The threads run on until one of them has taken the signal. `NOWAIT` leaves the status of an exit to its owner.
+        let options = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
+        retry_on_intr(|| waitid(WaitId::Pid(Pid::from_child(process)), options))
+            .unwrap_or_else(|error| panic!("waiting for the stop: {error}"));
+    }
 }
 
 fn progress_flag(interval: Duration) -> String {

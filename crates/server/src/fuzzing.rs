@@ -5,7 +5,7 @@ pub use crate::cluster::join_call::join_call;
 pub use crate::config::flags::fuzzing::{config_file, flags};
 pub use crate::http::fuzzing::{gateway, websocket};
 pub use crate::services::fuzzing::{frame, request, timeout};
-pub use crate::startup::takeover::status::takeover_status;
+pub use crate::takeover::status::takeover_status;
 
 #[cfg(test)]
 mod tests {

@@ -22,7 +22,9 @@
 //!
 //! | folder | what it does |
 //! |---|---|
-//! | `startup` | starts a member and stops it; the only folder that knows all others |
+//! | `program` | runs a member, a takeover or a proxy with the arguments of the process |
+//! | `takeover` | runs etcd as a child until all members convert their data, or the reverse |
+//! | `startup` | starts a member and stops it; it knows all folders below |
 //! | `http` | the JSON gateway, health checks and metrics |
 //! | `services` | the gRPC services: one handler for each method |
 //! | `standby` | follows another cluster, forwards writes to it, and takes over from it |
@@ -62,11 +64,14 @@ mod http;
 mod maintenance;
 mod member;
 mod migrate;
+mod program;
 mod propose;
 mod services;
 mod spans;
 mod standby;
 mod startup;
+#[doc(hidden)]
+pub mod takeover;
 mod transport;
 mod watch_hub;
 
@@ -82,14 +87,10 @@ pub use config::{flags, logging};
 pub use error::{Error, Result};
 pub use host::Host;
 pub use migrate::{Migrate, Migrated, Restore, Restored};
+pub use program::main;
 #[doc(hidden)]
 pub use startup::check_keys;
-pub use startup::{Environment, Server, lists_only_others, main, notify_systemd, process_memory_limit};
-/// What the commands of a switch share with a member's takeover.
-#[doc(hidden)]
-pub mod takeover {
-    pub use crate::startup::takeover::{Etcd, EtcdRelease, HELD_BACK, TRIAL_DIR, data_bytes};
-}
+pub use startup::{Environment, Server, lists_only_others, notify_systemd, process_memory_limit};
 pub use tls::{Settings as TlsSettings, Version as TlsVersion};
 pub use transport::listener::Network;
 

@@ -56,6 +56,8 @@ const SERVER: &[&str] = &[
     "services",
     "http",
     "startup",
+    "takeover",
+    "program",
 ];
 
 /// A module's path, and the paths of modules that it names.

@@ -10,7 +10,7 @@ const START_THREADS: usize = 20;
 
 /// Starts as many threads as the start of a member needs, and ends them again. A task limit may be invisible or partly
 /// used, and RocksDB and tokio may hang if the system refuses a thread.
-pub(super) fn try_out(budget: ThreadBudget) -> io::Result<()> {
+pub(crate) fn try_out(budget: ThreadBudget) -> io::Result<()> {
     let gate = RwLock::new(());
     thread::scope(|scope| {
         let closed = gate.write();

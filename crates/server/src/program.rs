@@ -5,9 +5,10 @@ use std::process::ExitCode;
 
 use resources::ThreadBudget;
 
-use super::{Server, takeover, threads};
 use crate::config::flags;
 use crate::config::logging::{self, FATAL};
+use crate::startup::{Server, threads};
+use crate::takeover;
 
 /// Runs the program `etcd-rs` with the arguments and the environment of the process: parses the flags, sets up
 /// logging and runs a member, or a proxy if the arguments begin with the name of one. The proxies need the default
@@ -53,7 +54,7 @@ fn run_proxy(launch: proxy::Launch) -> ExitCode {
             }
             // Standard error can always be opened.
             drop(logging::init(&config));
-            command.run(super::notify_systemd)
+            command.run(crate::startup::notify_systemd)
         }
         proxy::Launch::Done(code) => code,
     }

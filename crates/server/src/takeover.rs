@@ -1,7 +1,7 @@
 //! The takeover: this binary runs the user's etcd as its child, until all members convert their data together.
 //!
-//! The child owns all ports while it runs, and the [parent](parent) listens only while no child runs. So the members need no
-//! further port and no client certificate. A rollback is the same [protocol](protocol), with etcd-rs as the child.
+//! The child owns all ports while it runs, and the `parent` listens only while no child runs. So the members need no
+//! further port and no client certificate. A rollback is the same `protocol`, with etcd-rs as the child.
 
 mod child;
 mod conversion;
@@ -20,5 +20,5 @@ mod trial;
 pub use self::etcd::{Etcd, EtcdRelease};
 pub use self::obstacles::data_bytes;
 pub use self::parent::HELD_BACK;
-pub(super) use self::start::run;
+pub(crate) use self::start::run;
 pub use self::trial::TRIAL_DIR;

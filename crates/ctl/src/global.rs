@@ -7,7 +7,7 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use client::{Client, ConnectOptions, TlsOptions};
-use server::flags::bare;
+use config::flags::bare;
 
 use crate::discovery;
 use crate::failure::{Failure, Outcome};

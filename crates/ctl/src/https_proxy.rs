@@ -26,7 +26,7 @@ pub(crate) async fn connect(address: &str) -> io::Result<TcpStream> {
 }
 
 fn variable(name: &str) -> String {
-    let read = |name: &str| env::var(name).ok().map(|value| server::flags::bare(&value).to_owned());
+    let read = |name: &str| env::var(name).ok().map(|value| config::flags::bare(&value).to_owned());
     read(name).filter(|value| !value.is_empty()).or_else(|| read(&name.to_lowercase())).unwrap_or_default()
 }
 

@@ -21,7 +21,7 @@ fn main() -> ExitCode {
     }
     if NamedProgram::of_process() == Some(NamedProgram::Server) {
         if let Some(commit) = option_env!("ETCD_RS_GIT_SHA") {
-            server::flags::set_commit(commit);
+            config::flags::set_commit(commit);
         }
         allocator::release_free_memory(server::process_memory_limit);
         return server::main();

@@ -68,7 +68,7 @@ struct V2Globals {
 }
 
 fn bare<T: std::str::FromStr>(text: &str) -> Result<T, T::Err> {
-    server::flags::bare(text).parse()
+    config::flags::bare(text).parse()
 }
 
 fn credentials(text: &str) -> Result<String, std::convert::Infallible> {

@@ -38,6 +38,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use api::status::{self, Status};
 use bytes::Bytes;
+use config::memory_budget::ReceiveWindows;
 use host::Host;
 use parking_lot::Mutex;
 use resources::ThreadBudget;
@@ -49,7 +50,6 @@ pub(crate) use self::partial::{Partial, unread_bytes};
 pub(crate) use self::pool::{Pool, PoolPermit};
 pub(crate) use self::read_pace::ReadPace;
 pub(crate) use self::share::{Prepaid, Share};
-use crate::config::memory_budget::ReceiveWindows;
 pub(crate) use ::serve::ConnectionId;
 
 /// Responses below this size need no share.

@@ -85,6 +85,15 @@ impl Error {
     }
 }
 
+impl From<config::Error> for Error {
+    fn from(error: config::Error) -> Self {
+        match error {
+            config::Error::Config(text) => Self::Config(text),
+            config::Error::Io { what, source } => Self::Io { what, source },
+        }
+    }
+}
+
 impl From<raftlog::Error> for Error {
     fn from(error: raftlog::Error) -> Self {
         match error {

@@ -2,7 +2,6 @@
 //! panics if the result violates an invariant.
 
 pub use crate::cluster::join_call::join_call;
-pub use crate::config::flags::fuzzing::{config_file, flags};
 pub use crate::http::fuzzing::{gateway, websocket};
 pub use crate::services::fuzzing::{frame, request, timeout};
 pub use crate::takeover::status::takeover_status;
@@ -15,10 +14,8 @@ mod tests {
     fn seeds_and_mutated_seeds_violate_no_invariant() {
         testing::smoke::run("server_frame", frame);
         testing::smoke::run("server_request", request);
-        testing::smoke::run("server_flags", flags);
         testing::smoke::run("server_gateway", gateway);
         testing::smoke::run("server_websocket", websocket);
-        testing::smoke::run("server_config_file", config_file);
         testing::smoke::run("server_timeout", timeout);
         testing::smoke::run("server_join_call", join_call);
         testing::smoke::run("server_takeover_status", takeover_status);

@@ -22,12 +22,12 @@ use hyper::body::Incoming;
 pub(crate) use self::gateway::fuzzing;
 pub(crate) use self::waiting::serve_waiting;
 use crate::cluster::versions;
-use crate::config::page_origin::PageOrigin;
 use crate::grpc::{Body, Failure, is_grpc};
 use crate::member::access_sampler::ClientName;
 use crate::services::{GrpcServer, Via};
 use crate::transport::serve::{Traffic, file_limit};
 use crate::transport::{Encrypted, access};
+use config::page_origin::PageOrigin;
 
 /// Handles a request on a client port.
 pub(crate) fn answer(

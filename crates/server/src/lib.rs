@@ -40,7 +40,8 @@
 //! | `grpc` | message framing, statuses, deadlines |
 //! | `admission` | the memory and threads that clients may use, and their turns |
 //! | `spans` | traces of client calls for OpenTelemetry |
-//! | `config` | flags, environment variables, the configuration file, logging |
+//!
+//! The crate `etcd-rs-config` has the flags, the environment variables, the configuration file and the log.
 //!
 //! A put passes through them in this order: `transport` accepts the call, `services` checks it, `propose` adds it
 //! to a log entry, the raft log makes that entry durable and commits it, `apply` changes the state, and
@@ -53,7 +54,6 @@ mod apply;
 mod audit;
 mod clock;
 mod cluster;
-mod config;
 mod counter;
 mod error;
 #[cfg(any(test, feature = "fuzzing"))]
@@ -77,8 +77,6 @@ mod watch_hub;
 
 #[doc(hidden)]
 pub use cluster::ids::request_number;
-#[doc(hidden)]
-pub use config::password_file::PasswordFile;
 pub use config::{
     AutoCompaction, ClientTls, ClusterState, Config, Discovery, LogFormat, LogOutput, LogRotation, PeerTls,
     Registry, StandbyOptions, Tracing,

@@ -24,6 +24,7 @@ use std::sync::{Arc, OnceLock};
 use api::LeaseId;
 use api::etcdserverpb::ResponseHeader;
 use backend::Backend;
+use config::flags::Feature;
 pub(crate) use datadir::Identity;
 use parking_lot::{Mutex, RwLock};
 use state::{AppliedMeta, Hashes, ReplicatedState};
@@ -42,7 +43,6 @@ use self::refusals::Refusals;
 use self::signals::Signals;
 use crate::audit::AuditLog;
 use crate::clock::Clock;
-use crate::config::flags::Feature;
 use crate::propose::Proposals;
 use crate::watch_hub::{self, Watches};
 

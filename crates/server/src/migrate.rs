@@ -6,13 +6,13 @@
 mod from_etcd;
 mod restore;
 
+use config::Config;
 use datadir::Founder;
 pub use datadir::{Migrated, Restored};
 
 pub use self::from_etcd::Migrate;
 pub use self::restore::Restore;
 use crate::cluster::bootstrap;
-use crate::config::Config;
 use crate::error::{Error, Result};
 use crate::member::life;
 

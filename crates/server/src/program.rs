@@ -3,10 +3,10 @@
 use std::io::Write as _;
 use std::process::ExitCode;
 
+use config::flags;
+use config::logging::{self, FATAL};
 use resources::ThreadBudget;
 
-use crate::config::flags;
-use crate::config::logging::{self, FATAL};
 use crate::startup::{Server, threads};
 use crate::takeover;
 
@@ -48,7 +48,7 @@ pub fn main() -> ExitCode {
 fn run_proxy(launch: proxy::Launch) -> ExitCode {
     match launch {
         proxy::Launch::Run(command) => {
-            let mut config = crate::config::Config::default();
+            let mut config = config::Config::default();
             if command.is_debug() {
                 config.log_level = tracing_subscriber::filter::LevelFilter::DEBUG;
             }

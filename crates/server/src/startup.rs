@@ -24,6 +24,8 @@ use std::time::Duration;
 
 use ::serve::StartGuard;
 use client::ConnectOptions;
+use config::Config;
+use config::logging::{self, FATAL};
 use host::JoinedThread;
 use raftlog::{Dial, Io};
 use resources::ThreadBudget;
@@ -34,8 +36,6 @@ pub use self::memory_limit::of_process as process_memory_limit;
 use self::ports::Ports;
 use self::running_member::GONE;
 pub use self::sole_member::lists_only_others;
-use crate::config::Config;
-use crate::config::logging::{self, FATAL};
 use crate::error::{Error, Result};
 use crate::transport::security::Security;
 use crate::transport::serve::{self, Capacity};

@@ -45,7 +45,7 @@ fn read_password(file: &str) -> Outcome<String> {
     let bytes = std::fs::read(file).map_err(|error| {
         Failure::bad_args(format!("read the file that --root-password-file names: {}", go::os_error(&error)))
     })?;
-    let file = server::PasswordFile::new(file, &bytes).map_err(Failure::bad_args)?;
+    let file = config::password_file::PasswordFile::new(file, &bytes).map_err(Failure::bad_args)?;
     if let Some(warning) = file.warning {
         output::err_line(format!("Warning: {warning}"));
     }

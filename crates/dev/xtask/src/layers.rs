@@ -39,7 +39,6 @@ const SERVER: &[&str] = &[
     "error",
     "clock",
     "counter",
-    "config",
     "spans",
     "admission",
     "grpc",

@@ -20,13 +20,13 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use api::status::{self, Status};
+use config::memory_budget::ReceiveWindows;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Sleep, sleep};
 
 use super::{Admission, ConnectionId, Pool, PoolPermit, SMALL_BYTES};
-use crate::config::memory_budget::ReceiveWindows;
 
 /// The timeout from a message's first byte to its last. The largest request by default, 2 MiB, needs 280
 /// kbit/s.

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use api::{ClusterId, MemberId};
 use backend::{Backend, MemBackend};
 use bytes::Bytes;
+use config::Config;
+use config::memory_budget::MemoryBudget;
 use raftlog::{Application as _, Entry};
 
 use super::Applier;
-use crate::config::Config;
-use crate::config::memory_budget::MemoryBudget;
 use crate::member::Identity;
 use crate::member::MemberState;
 use crate::member::parts::Parts;

@@ -6,10 +6,10 @@ use std::os::fd::AsFd as _;
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 
+use config::logging::output::{OLD_AUDIT_FILES, Rotated};
+use config::{Config, LogRotation};
 use host::Host;
 
-use crate::config::logging::output::{OLD_AUDIT_FILES, Rotated};
-use crate::config::{Config, LogRotation};
 use crate::error::{Error, Result};
 
 /// The files take at most this fraction of a disk that they share with the data.

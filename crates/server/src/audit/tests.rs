@@ -6,12 +6,12 @@ use std::os::fd::OwnedFd;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
+use config::{Config, LogRotation};
 use proptest::prelude::*;
 use serde_json::Value;
 use state::{Cause, Outcome};
 
 use super::*;
-use crate::config::{Config, LogRotation};
 
 fn start(file: AuditFile, reads: &[&str]) -> AuditLog {
     let reads: Vec<String> = reads.iter().map(|prefix| (*prefix).to_owned()).collect();

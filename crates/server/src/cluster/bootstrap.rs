@@ -25,6 +25,7 @@ mod restorer;
 mod srv;
 
 use api::{ClusterId, MemberId};
+use config::{ClusterState, Config};
 use datadir::{DataDir, MemberRecord, Origin};
 use host::Host;
 use raftlog::Dial;
@@ -34,7 +35,6 @@ pub(crate) use initial_cluster::InitialCluster;
 pub(crate) use restorer::Restorer;
 
 use crate::cluster::peer::PeerPort;
-use crate::config::{ClusterState, Config};
 use crate::error::{Error, Result};
 use crate::member::Identity;
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use api::etcdserverpb::Member;
 use bytes::Bytes;
+use config::url::Url;
 use futures_util::future::join_all;
 use host::Host;
 use http::Method;
@@ -14,7 +15,6 @@ use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
 use crate::cluster::http_client::fetch;
-use crate::config::url::Url;
 use crate::member::MemberState;
 
 /// The interval and the limit are etcd's.

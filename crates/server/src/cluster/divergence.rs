@@ -24,12 +24,12 @@ use api::internal::peer_request::Request;
 use api::internal::peer_response::Response;
 use api::internal::{Diverged, Fenced};
 use bytes::Bytes;
+use config::Config;
 use mvcc::KvHash;
 use raftlog::Node;
 use state::{Command, Hashes};
 
 use crate::cluster::peer_client::PeerClient;
-use crate::config::Config;
 use crate::error::{Error, Result};
 use crate::member::MemberState;
 

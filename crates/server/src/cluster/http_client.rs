@@ -4,13 +4,12 @@ use std::error::Error;
 use std::time::Duration;
 
 use bytes::Bytes;
+use config::url::Url;
 use http::response::Parts;
 use http::{Method, Request, Response};
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use raftlog::Dial;
-
-use crate::config::url::Url;
 
 /// The maximum size of a response. A list of members is far smaller.
 const ANSWER_BYTES_MAX: usize = 4 * 1024 * 1024;

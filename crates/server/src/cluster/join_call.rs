@@ -12,12 +12,12 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use config::url::Url;
 use http::{Method, StatusCode};
 use raftlog::Dial;
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::http_client::fetch;
-use crate::config::url::Url;
 
 pub(crate) const PATH: &str = "/members/join";
 

@@ -8,11 +8,11 @@ use std::time::Duration;
 use api::etcdserverpb::Member;
 use api::internal::{MemberPublish, MembersFound};
 use api::status;
+use config::Config;
 use raftlog::Node;
 use state::{Command, MemberRole, raise};
 
 use crate::cluster::versions;
-use crate::config::Config;
 use crate::error::{Error, Result};
 use crate::member::MemberState;
 use crate::propose::read;

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::internal::ClusterVersionSet;
+use config::flags::ETCD_VERSION;
 use raftlog::Node;
 use state::Command;
 
 use crate::cluster::peer_client::PeerClient;
-use crate::config::flags::ETCD_VERSION;
 use crate::error::{Error, Result};
 use crate::member::MemberState;
 

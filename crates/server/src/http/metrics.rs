@@ -14,6 +14,7 @@ mod standby;
 use std::io::Write as _;
 use std::sync::atomic::Ordering;
 
+use config::flags::{ETCD_VERSION, Feature, commit};
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use http::{HeaderMap, HeaderValue, Response, StatusCode, header};
@@ -22,7 +23,6 @@ use raftlog::{PeerMetrics, SnapshotMetrics};
 
 use self::page::{Histograms as _, Page};
 use super::{checks, respond};
-use crate::config::flags::{ETCD_VERSION, Feature, commit};
 use crate::grpc::Body;
 use crate::member::counters::Promotions;
 use crate::services::GrpcServer;

@@ -21,10 +21,10 @@ use std::time::Duration;
 
 use api::etcdserverpb::CompactionRequest;
 use api::status;
+use config::Retention;
 use raftlog::Node;
 use state::Command;
 
-use crate::config::Retention;
 use crate::member::MemberState;
 
 /// How often to check whether a compaction by revision is due.
@@ -143,8 +143,8 @@ mod tests {
     use prost::Message as _;
 
     use super::*;
-    use crate::config::AutoCompaction;
     use crate::{Config, Server};
+    use config::AutoCompaction;
 
     const HOUR: Duration = Duration::from_secs(3600);
     const MINUTE: Duration = Duration::from_secs(60);

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use ::auth::{Now, Passwords, Tokens};
 use api::status;
+use config::Config;
 use tokio::sync::Semaphore;
 
 use crate::admission::{ConnectionId, Pool};
 use crate::clock::Clock;
-use crate::config::Config;
 use crate::error::Error;
 use crate::grpc::Failure;
 

@@ -9,12 +9,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use config::Config;
 use mvcc::Compaction;
 use raftlog::Durations;
 use tokio::sync::{mpsc, watch};
 
 use crate::clock::Clock;
-use crate::config::Config;
 use crate::counter::{Counter, FROM_1_MS, FROM_100_MS};
 use crate::watch_hub::Watches;
 

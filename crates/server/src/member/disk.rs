@@ -15,11 +15,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use backend::{Backend, Size};
+use config::Config;
 use host::Host;
 use tokio::sync::{Mutex, Notify, watch};
 
 use self::policy::{Decision, Facts, Level, Peer, UNLIMITED};
-use crate::config::Config;
 
 /// The disk space that a byte of a request takes at most: once in the log, and for a key twice in the state
 /// and twice in the workspace.

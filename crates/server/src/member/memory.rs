@@ -6,10 +6,10 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use config::memory_budget::{Division, MemoryBudget};
 use parking_lot::Mutex;
 
 use super::MemberState;
-use crate::config::memory_budget::{Division, MemoryBudget};
 
 /// The end of a lease copies each leaf of the index with one of its keys. A leaf is this many times the lease's own copy.
 const LEAF_PER_LEASED_KEY: usize = 16;

@@ -4,14 +4,14 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use backend::Backend;
+use config::Config;
+use config::flags;
+use config::memory_budget::MemoryBudget;
 use host::Host;
 use state::StateMachine;
 use tokio::sync::{Notify, watch};
 
 use crate::clock::Clock;
-use crate::config::Config;
-use crate::config::flags;
-use crate::config::memory_budget::MemoryBudget;
 use crate::error::{Error, Result};
 use crate::member::Identity;
 use crate::member::access_sampler::AccessSampler;

@@ -2,10 +2,10 @@
 
 use std::path::PathBuf;
 
+use config::Config;
 use datadir::{MemberRecord, Migrated, Migration};
 
 use super::founder;
-use crate::config::Config;
 use crate::error::{Error, Result};
 
 /// Creates the data directory of a new cluster's member from that of a stopped etcd 3, which is not changed.

@@ -4,11 +4,11 @@ use std::path::PathBuf;
 
 use api::ClusterId;
 use api::etcdserverpb::Member;
+use config::Config;
 use datadir::{RestoreOptions, Restored};
 
 use super::founder;
 use crate::cluster::bootstrap;
-use crate::config::Config;
 use crate::error::Result;
 
 /// Creates the data directory of a new cluster's member from a snapshot, with etcd's checks and error

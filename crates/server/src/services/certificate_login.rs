@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
+use config::Config;
 use http::Extensions;
 
 use super::GrpcServer;
-use crate::config::Config;
 use crate::transport::{CertificateUri, CommonName};
 
 /// The logins by certificate that etcd lacks.

@@ -13,12 +13,12 @@ use api::internal::peer_request::Request;
 use api::internal::peer_response::Response;
 use api::status;
 use bytes::Bytes;
+use config::url::Url;
 use futures_util::FutureExt as _;
 
 use super::caller::Caller;
 use super::{GrpcServer, ReadScope, decode, encode};
 use crate::cluster::{membership, peer_client};
-use crate::config::url::Url;
 use crate::grpc::{Failure, Framed};
 use crate::propose::read;
 

@@ -11,6 +11,7 @@ use api::etcdserverpb::{
 use api::status;
 use backend::{Backend, Table};
 use bytes::Bytes;
+use config::flags::ETCD_VERSION;
 use datadir::takeover::Layout;
 use state::{Command, Output};
 
@@ -18,7 +19,6 @@ use super::caller::Caller;
 use super::{GrpcServer, ReadScope, decode, encode, health, kv};
 use crate::cluster::downgrade;
 use crate::cluster::peer_client;
-use crate::config::flags::ETCD_VERSION;
 use crate::grpc::{Framed, blocking};
 use crate::maintenance::rewrite;
 use crate::member::MemberState;

@@ -183,7 +183,7 @@ fn member_status(member: &MemberState) -> MemberStatus {
         disk_scarce: member.disk.is_scarce(),
         features: FEATURES,
         etcd_rs_version: env!("CARGO_PKG_VERSION").to_owned(),
-        git_sha: crate::config::flags::commit().to_owned(),
+        git_sha: config::flags::commit().to_owned(),
         leader_priority: member.leader_priority,
     }
 }

@@ -6,13 +6,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use changes::Source;
 use client::Client;
+use config::StandbyOptions;
+use config::url::Url;
 use http::Method;
 use raftlog::Dial;
 
 use super::{cause, within};
 use crate::cluster::http_client;
-use crate::config::StandbyOptions;
-use crate::config::url::Url;
 use crate::grpc::Failure;
 use crate::transport::dial::Dialler;
 

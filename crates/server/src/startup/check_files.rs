@@ -8,12 +8,12 @@ use std::sync::Arc;
 use api::MemberId;
 use backend::{Backend as _, DiskBackend, Size};
 use bytes::Bytes;
+use config::Config;
 use datadir::DataDir;
 use futures_util::future::BoxFuture;
 use raftlog::{Applied, Membership};
 use state::{AppliedMeta, Life};
 
-use crate::config::Config;
 use crate::error::{Error, Result};
 
 /// What the check has found. The default is a member without files.

@@ -15,12 +15,12 @@ use std::path::Path;
 use api::etcdserverpb::Member;
 use api::internal::MembersKeep;
 use bytes::Bytes;
+use config::flags;
 use datadir::DataDir;
 use raftlog::Node;
 use state::{Command, raise};
 
 use super::check_files::CheckedFiles;
-use crate::config::flags;
 use crate::error::Result;
 use crate::member::{MemberState, life};
 

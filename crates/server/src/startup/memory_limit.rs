@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
+use config::Config;
 use resources::MemoryLimits;
 
 use crate::admission::Admission;
 use crate::clock::SLOW_TICK;
-use crate::config::Config;
 use crate::member::MemberState;
 
 /// The lowest limit of the cgroups of this process and their parents, or the memory of the machine.

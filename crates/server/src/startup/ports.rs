@@ -1,7 +1,8 @@
 //! Binds the addresses of a member.
 
+use config::Config;
+
 use crate::cluster::peer::PeerPort;
-use crate::config::Config;
 use crate::error::Result;
 use crate::transport::listener::{Binding, Listener, Network};
 use crate::transport::security::Security;

@@ -12,9 +12,9 @@ use api::internal::auth_change::Change;
 use api::status;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
+use config::password_file::PasswordFile;
 use state::Command;
 
-use crate::config::password_file::PasswordFile;
 use crate::error::{Error, Result};
 use crate::grpc::Failure;
 use crate::member::MemberState;

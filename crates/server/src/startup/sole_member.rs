@@ -4,10 +4,10 @@
 //! If each host of the list has one, each would serve its own cluster. A member that has served keys may have any list:
 //! some tools grow a cluster that way. So may a cluster that has shrunk or was forced.
 
+use config::Config;
 use datadir::Origin;
 
 use crate::cluster::bootstrap::InitialCluster;
-use crate::config::Config;
 use crate::error::{Error, Result};
 use crate::member::MemberState;
 

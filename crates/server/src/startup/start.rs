@@ -7,6 +7,8 @@ use std::sync::Arc;
 
 use api::etcdserverpb::Member;
 use backend::{Backend, DiskBackend, Size};
+use config::Config;
+use config::memory_budget::MemoryBudget;
 use datadir::data_dir::private_dir;
 use datadir::takeover::Layout;
 use datadir::{DataDir, Origin};
@@ -32,8 +34,6 @@ use crate::cluster::membership::joining::JoinHandler;
 use crate::cluster::peer;
 use crate::cluster::peer_client::PeerClient;
 use crate::cluster::versions;
-use crate::config::Config;
-use crate::config::memory_budget::MemoryBudget;
 use crate::error::{Error, Result};
 use crate::member::MemberState;
 use crate::member::disk::Disk;

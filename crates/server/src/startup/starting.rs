@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use ::serve::{Listen as _, Wire};
 use api::etcdserverpb::Member;
+use config::Config;
 use raftlog::Node;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -20,7 +21,6 @@ use crate::cluster::peer_client::PeerClient;
 use crate::cluster::publish;
 use crate::cluster::staleness::Staleness;
 use crate::cluster::versions;
-use crate::config::Config;
 use crate::error::{Error, Result};
 use crate::grpc::GrpcMetrics;
 use crate::maintenance::flush;

@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use config::Config;
 use host::JoinedThread;
 use tokio::sync::oneshot;
 
@@ -9,7 +10,6 @@ use super::ports::Ports;
 use super::running_member::GONE;
 use super::start;
 use super::{Environment, Server};
-use crate::config::Config;
 use crate::error::{Error, Result};
 use crate::transport::security::Security;
 use crate::transport::serve::Capacity;

@@ -8,12 +8,11 @@ use std::path::{Path, PathBuf};
 use std::process::{ExitCode, ExitStatus};
 use std::time::Duration;
 
+use config::flags::TAKEOVER_VARIABLES;
+use config::logging;
 use rustix::process::{Pid, Resource, Rlimit, Signal, kill_process, setrlimit};
 use tokio::process::Command;
 use tokio::signal::unix::{self, SignalKind};
-
-use crate::config::flags::TAKEOVER_VARIABLES;
-use crate::config::logging;
 
 /// The binary of a child.
 #[derive(Debug)]

@@ -3,6 +3,8 @@
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
+use config::Config;
+use config::url::Url;
 use datadir::MemberRecord;
 use datadir::takeover::{EtcdFacts, Layout, Store};
 use resources::{MemoryLimits, ThreadBudget};
@@ -10,8 +12,6 @@ use resources::{MemoryLimits, ThreadBudget};
 use super::etcd::{Etcd, EtcdRelease};
 use super::{settings, trial};
 use crate::audit::AuditFile;
-use crate::config::Config;
-use crate::config::url::Url;
 use crate::startup::sole_member::lists_only_others;
 use crate::startup::threads;
 use crate::transport::serve::Capacity;

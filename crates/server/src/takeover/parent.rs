@@ -6,6 +6,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
+use config::Config;
 use datadir::MemberRecord;
 use datadir::takeover::{Layout, Record, Store};
 use host::Host;
@@ -21,7 +22,6 @@ use super::peers::Peers;
 use super::port::{Event, Ports, Shared};
 use super::protocol::{Action, Plan, Protocol, Wait};
 use super::status::{Answer, Stage, Status};
-use crate::config::Config;
 use crate::error::{Error, Result};
 use crate::startup::systemd;
 use crate::transport::security::Security;

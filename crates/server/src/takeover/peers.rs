@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use config::url::Url;
 use datadir::MemberRecord;
 use datadir::takeover::{Record, Store};
 use http::response::Parts;
@@ -17,7 +18,6 @@ use super::port::{Event, SOURCE_PATH, STATUS_PATH, Shared};
 use super::status::{Answer, Stage, Status};
 use crate::cluster::http_client::fetch;
 use crate::cluster::peer::{CLUSTER_ID, TAKEOVER};
-use crate::config::url::Url;
 use crate::transport::dial::Dialler;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use config::Config;
 use http::{Method, Request, Response, StatusCode};
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::body::Incoming;
@@ -19,7 +20,6 @@ use tokio::task::JoinSet;
 
 use super::status::{Answer, Status};
 use crate::cluster::peer::TAKEOVER;
-use crate::config::Config;
 use crate::error::Result;
 use crate::transport::listener::{Binding, Listener};
 use crate::transport::security::Security;

@@ -3,9 +3,8 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use config::flags::{TAKEOVER_VARIABLES, bare, file_values, go_duration, variable_name};
 use datadir::takeover::Store;
-
-use crate::config::flags::{TAKEOVER_VARIABLES, bare, file_values, go_duration, variable_name};
 
 /// It outlasts the time in which an upgrade tool puts the old image back.
 const DELAY: Duration = Duration::from_secs(10 * 60);

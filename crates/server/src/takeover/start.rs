@@ -14,6 +14,8 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
+use config::flags::{self, TAKEOVER_VARIABLES};
+use config::{ClusterState, Config, LogOutput, logging};
 use datadir::MemberRecord;
 use datadir::takeover::{Contents, Layout, LockedEtcd, Record, Store, flushed_members};
 use futures_util::future::join_all;
@@ -28,8 +30,6 @@ use super::protocol::{Prepared, Protocol};
 use super::settings::{Settings, named_values};
 use super::status::{Stage, Status};
 use crate::cluster::bootstrap::InitialCluster;
-use crate::config::flags::{self, TAKEOVER_VARIABLES};
-use crate::config::{ClusterState, Config, LogOutput, logging};
 use crate::transport::security::Security;
 
 /// A rollback only waits until a rolling restart has ended.

@@ -13,14 +13,14 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use config::flags::{TAKEOVER_VARIABLES, file_values, variable_name};
+use config::{Config, LogOutput};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::etcd::{self, Etcd};
 use super::{child, settings};
-use crate::config::flags::{TAKEOVER_VARIABLES, file_values, variable_name};
-use crate::config::{Config, LogOutput};
 
 /// The directory of a trial, beside `member`.
 pub const TRIAL_DIR: &str = "member.trial";

@@ -10,6 +10,8 @@
 
 use std::net::IpAddr;
 
+use config::Config;
+use config::page_origin::{ANY, PageOrigin};
 use http::header::{
     ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS, ACCESS_CONTROL_ALLOW_ORIGIN, HOST, ORIGIN,
     VARY,
@@ -17,8 +19,6 @@ use http::header::{
 use http::{HeaderMap, HeaderValue, Request};
 
 use super::Encrypted;
-use crate::config::Config;
-use crate::config::page_origin::{ANY, PageOrigin};
 
 /// The values of `--cors` and `--host-whitelist`.
 #[derive(Debug)]

@@ -4,13 +4,13 @@ use std::io;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use config::url::{Address, Scheme, Url};
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use raftlog::{Dial, Io};
 use tls::{Connector, Settings};
 use tokio::net::UnixStream;
 
-use crate::config::url::{Address, Scheme, Url};
 use crate::error::Result;
 
 /// Connects to the URLs of members, over TCP or Unix sockets, with or without TLS as the scheme says.

@@ -5,13 +5,13 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use config::url::{Address, Url};
 use raftlog::{Dial, Io};
 use serve::{Accepted, Listen, Wire};
 use tls::Acceptor;
 use tokio::net::{TcpListener, UnixListener};
 use tokio::sync::{Mutex, mpsc};
 
-use crate::config::url::{Address, Url};
 use crate::error::{Error, Result};
 
 /// A network that takes the place of TCP, for tests and simulations.

@@ -11,11 +11,11 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use config::Config;
+use config::url::Url;
 use diagnosis::Certificate;
 use tls::{Acceptor, Settings, Side, self_signed};
 
-use crate::config::Config;
-use crate::config::url::Url;
 use crate::error::{Error, Result};
 use crate::transport::dial::Dialler;
 

@@ -4,8 +4,9 @@ pub(crate) use serve::{
     HEAD_TIMEOUT, MemoryLimit, Port, file_limit, metrics, metrics_during, raise_file_limit,
 };
 
-use crate::config::Config;
-use crate::config::memory_budget::MemoryBudget;
+use config::Config;
+use config::memory_budget::MemoryBudget;
+
 use crate::error::{Error, Result};
 
 /// File descriptors reserved for the member itself, in addition to the files of its tables. Without them the

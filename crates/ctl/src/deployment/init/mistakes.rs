@@ -45,7 +45,7 @@ impl Readers {
 
 /// Whether a member of this release knows a variable.
 pub(crate) fn is_member_variable(name: &str) -> bool {
-    let parsed = || server::flags::settings_from(&[], &[(name.to_owned(), "1".to_owned())]);
+    let parsed = || config::flags::settings_from(&[], &[(name.to_owned(), "1".to_owned())]);
     name.starts_with("ETCD_")
         && !parsed().is_ok_and(|(_, notices)| notices.ignored().iter().any(|it| it == name))
 }

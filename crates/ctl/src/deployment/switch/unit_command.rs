@@ -93,7 +93,7 @@ impl UnitCommand {
         let mut settings = settings(&args, &variables);
         if let Some(path) = settings.get("config-file").filter(|path| !path.is_empty()) {
             let found = (context.read)(&working_directory.join(path).to_string_lossy());
-            let values = found.and_then(|text| server::flags::file_values(&text));
+            let values = found.and_then(|text| config::flags::file_values(&text));
             is_exact &= values.is_some();
             settings = values.unwrap_or_default();
         }
@@ -145,12 +145,12 @@ impl UnitCommand {
     pub(super) fn refusal(&self) -> Option<String> {
         std::env::set_current_dir(&self.working_directory).ok().filter(|()| self.is_exact)?;
         let variables = self.variables.clone().into_iter().filter(|(name, _)| name.starts_with("ETCD_"));
-        let error = server::flags::settings_from(&self.args, &Vec::from_iter(variables)).err()?;
+        let error = config::flags::settings_from(&self.args, &Vec::from_iter(variables)).err()?;
         error.lines().next().map(str::to_owned)
     }
 
     pub(super) fn setting(&self, flag: &str) -> Option<&str> {
-        self.settings.get(flag).map(|value| server::flags::bare(value)).filter(|value| !value.is_empty())
+        self.settings.get(flag).map(|value| config::flags::bare(value)).filter(|value| !value.is_empty())
     }
 
     pub(super) fn data_dir(&self) -> PathBuf {

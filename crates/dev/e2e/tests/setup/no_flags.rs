@@ -83,7 +83,7 @@ async fn serves_without_flags(target: Target) {
 /// exists.
 async fn serves_with_etcds_sample_file(target: Target) {
     let directory = tempfile::tempdir().unwrap();
-    let sample = include_str!("../../../../../fuzz/corpus/server_config_file/etcd_sample");
+    let sample = include_str!("../../../../../fuzz/corpus/config_file/etcd_sample");
     fs::write(directory.path().join("etcd.conf.yml"), sample).unwrap();
     let (server, process) = start(target, directory.path(), &["--config-file=etcd.conf.yml"]);
     // The sample enables structured logging, with which etcd 3.4 does not log its readiness.

@@ -43,6 +43,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use api::{ClusterId, MemberId};
+use config::url::Url;
+use config::{ClusterState, Config};
 use datadir::{DataDir, MemberRecord, Origin};
 use futures_util::StreamExt as _;
 use futures_util::future::join_all;
@@ -59,8 +61,6 @@ use super::{InitialCluster, Restorer, join, served_by_etcd};
 use crate::cluster::ids::id_of;
 use crate::cluster::join_call::{self, EmptyMember, JoinRequest};
 use crate::cluster::peer::EmptyPort;
-use crate::config::url::Url;
-use crate::config::{ClusterState, Config};
 use crate::error::{Error, Result};
 use crate::member::{Identity, life};
 

@@ -13,13 +13,13 @@
 use std::time::Duration;
 
 use api::ClusterId;
+use config::Config;
+use config::url::Url;
 use futures_util::future::join_all;
 use raftlog::Dial;
 
 use super::{InitialCluster, already_bootstrapped, remote, served_by_etcd};
 use crate::cluster::peer::EmptyPort;
-use crate::config::Config;
-use crate::config::url::Url;
 use crate::error::{Error, Result};
 use crate::member::Identity;
 

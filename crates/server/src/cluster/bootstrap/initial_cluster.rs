@@ -5,11 +5,11 @@ use std::fmt;
 use std::time::Duration;
 
 use api::{ClusterId, MemberId};
+use config::Config;
+use config::url::{self, Url};
 
 use super::{MemberRecord, resolve, srv};
 use crate::cluster::ids::{id_of, member_id};
-use crate::config::Config;
-use crate::config::url::{self, Url};
 use crate::error::{Error, Result};
 
 /// The timeout for resolving the host names in URLs.
@@ -207,6 +207,18 @@ mod tests {
             initial_cluster: initial_cluster.to_owned(),
             initial_advertise_peer_urls: advertised.iter().map(|url| (*url).to_owned()).collect(),
             ..Config::default()
+        }
+    }
+
+    #[test]
+    fn no_error_shows_a_password() {
+        for text in [
+            "http://user:s3cr3t@127.0.0.1:1",
+            "a=http://user:s3cr3t,s3cr3t@127.0.0.1:1",
+            "user:s3cr3t@127.0.0.1:1",
+        ] {
+            let refusal = InitialCluster::parse(text).unwrap_err();
+            assert!(!format!("{refusal:?}").contains("s3cr3t"), "{refusal:?}");
         }
     }
 

@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use api::MemberId;
+use config::Config;
+use config::flags::ETCD_VERSION;
+use config::url::Url;
 use raftlog::Dial;
 
 use super::initial_cluster::RESOLVE_TIMEOUT;
 use super::remote::{self, RemoteCluster};
 use super::{InitialCluster, MemberRecord, Origin, already_bootstrapped, resolve, served_by_etcd};
-use crate::config::Config;
-use crate::config::flags::ETCD_VERSION;
-use crate::config::url::Url;
 use crate::error::{Error, Result};
 use crate::member::Identity;
 

@@ -12,9 +12,9 @@ use std::time::Duration;
 
 use api::MemberId;
 use client::{Client, ConnectOptions, SortOrder, SortTarget, TlsOptions};
+use config::{Registry, url};
 
 use super::InitialCluster;
-use crate::config::{Registry, url};
 use crate::error::Error;
 
 /// The maximum pause between attempts, in seconds. The pauses double up to this.

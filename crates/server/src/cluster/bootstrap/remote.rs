@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use api::ClusterId;
 use bytes::Bytes;
+use config::url::Url;
 use http::{HeaderMap, Method, StatusCode};
 use raftlog::Dial;
 use serde::Deserialize;
@@ -12,7 +13,6 @@ use super::MemberRecord;
 use super::restorer::policy::MemberData;
 use crate::cluster::http_client::fetch;
 use crate::cluster::peer::{CLUSTER_ID, EARLIER_REQUEST};
-use crate::config::url::Url;
 
 /// A running cluster, as reported by one of its members.
 #[derive(Clone, Debug, PartialEq, Eq)]

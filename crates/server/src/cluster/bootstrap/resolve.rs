@@ -3,11 +3,10 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+use config::url::Url;
 use tokio::time::Instant;
 
 use net::dns::Resolver;
-
-use crate::config::url::Url;
 
 /// The pause before a failed name lookup is repeated.
 const RETRY: Duration = Duration::from_secs(1);

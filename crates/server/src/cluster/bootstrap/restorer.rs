@@ -43,6 +43,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use api::{ClusterId, MemberId};
+use config::Config;
+use config::restore_request::RestoreRequest;
 use datadir::data_dir::private_dir;
 use datadir::{DataDir, Founder, LogOptions, MemberRecord, Origin, RestoreOptions, StoppedMember};
 use host::Host;
@@ -52,8 +54,6 @@ use self::export::Exported;
 use self::gap::BackupGap;
 use self::policy::{MemberData, PeerState, RestoreAction, RestoreFacts, saved_number};
 use crate::cluster::ids::{is_restored, request_number, restored_cluster_id};
-use crate::config::Config;
-use crate::config::restore_request::RestoreRequest;
 use crate::error::{Error, Result};
 use crate::member::{Identity, life};
 

@@ -6,10 +6,10 @@
 use std::collections::HashMap;
 use std::net::SocketAddr;
 
+use config::Config;
+use config::url::Url;
 use net::dns::Resolver;
 
-use crate::config::Config;
-use crate::config::url::Url;
 use crate::error::Error;
 
 /// The initial members from the SRV records of a domain, as `name=url` pairs. If a record's host has one of

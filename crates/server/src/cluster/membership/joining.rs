@@ -17,13 +17,13 @@ use std::sync::Arc;
 
 use api::etcdserverpb::Member;
 use api::{MemberId, status};
+use config::Config;
+use config::url::Url;
 use raftlog::Dial;
 
 use super::checks::ClusterView;
 use super::{Membership, peer_urls};
 use crate::cluster::join_call::{self, JoinRequest};
-use crate::config::Config;
-use crate::config::url::Url;
 use crate::grpc::Failure;
 
 /// Why a member was not added.

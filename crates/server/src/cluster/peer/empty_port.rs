@@ -3,13 +3,13 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use config::url::Url;
 use http::HeaderMap;
 use parking_lot::Mutex;
 use raftlog::PeerService;
 use tokio::time::Instant;
 
 use crate::cluster::join_call::EmptyMember;
-use crate::config::url::Url;
 
 /// The number of URLs of callers that are kept.
 const CALLERS_MAX: usize = 8;

@@ -1,8 +1,9 @@
 //! The metrics of lost lines, in the log and in the audit log.
 
+use config::logging;
+
 use super::page::Page;
 use crate::audit::Loss;
-use crate::config::logging;
 use crate::member::MemberState;
 
 pub(super) fn write(page: &mut Page, member: &MemberState) {

@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use api::etcdrs::v1::{BuildsRequest, BuildsResponse, MemberBuild};
 use bytes::Bytes;
+use config::flags::commit;
 
 use super::activity::member_status;
-use crate::config::flags::commit;
 use crate::grpc::Framed;
 use crate::services::caller::Caller;
 use crate::services::{GrpcServer, decode, encode};

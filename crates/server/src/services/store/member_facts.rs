@@ -10,6 +10,7 @@ use api::etcdrs::v1::TopRequest;
 use api::etcdrs::v1::standby_status_response::Role;
 use api::etcdserverpb::Member;
 use bytes::Bytes;
+use config::url::Url;
 use datadir::takeover::Layout;
 use diagnosis::{ClientRate, CpuTime, DiskSpace, History, Listeners, MemberFacts, Replication, Share};
 use futures_util::future::{join_all, join3};
@@ -21,7 +22,6 @@ use tokio::time::timeout;
 
 use super::{standby, top};
 use crate::cluster::http_client::fetch;
-use crate::config::url::Url;
 use crate::maintenance::member_reports;
 use crate::member::MemberState;
 use crate::services::GrpcServer;

@@ -2,11 +2,11 @@
 
 use std::path::PathBuf;
 
+use config::Config;
 use datadir::MemberRecord;
 use diagnosis::Scrape;
 use futures_util::future::join_all;
 use serde_json::Value;
-use server::Config;
 use server::takeover::EtcdRelease;
 use tls::{Settings, Side};
 

@@ -9,9 +9,9 @@ use std::path::Path;
 use api::etcdserverpb::{AlarmMember, AlarmType};
 use api::mvccpb::KeyValue;
 use boltdb::Reader;
+use config::Config;
 use datadir::takeover::{EtcdFacts, Obstacle};
 use prost::Message as _;
-use server::Config;
 use server::takeover::EtcdRelease;
 
 use super::Severity::{Advice, Manual, Problem, Unchecked};

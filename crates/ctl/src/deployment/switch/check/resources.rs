@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use server::Config;
+use config::Config;
 
 use super::Report;
 use super::Severity::{Problem, Unchecked};

@@ -3,8 +3,8 @@
 use std::io::{Read as _, Write as _};
 use std::process::{Command, Stdio};
 
+use config::Config;
 use serde::{Deserialize, Serialize};
-use server::Config;
 
 use super::Report;
 use super::Severity::{Advice, Problem};
@@ -24,7 +24,7 @@ pub(super) fn parse(process: &MemberProcess, report: &mut Report) -> Option<(Lau
         process.environment.iter().filter(|(name, _)| name.starts_with("ETCD_")).cloned().collect();
     let mut launch = Launch { args: process.args.clone(), environment };
     loop {
-        match server::flags::settings_from(&launch.args, &launch.environment) {
+        match config::flags::settings_from(&launch.args, &launch.environment) {
             Ok((config, notices)) => {
                 if !notices.ignored().is_empty() {
                     let text = format!("etcd-rs accepts and ignores {}", notices.ignored().join(", "));
@@ -134,6 +134,6 @@ pub(super) fn check_start() -> Outcome {
     let mut input = Vec::new();
     std::io::stdin().read_to_end(&mut input)?;
     let Launch { args, environment } = serde_json::from_slice(&input).map_err(Failure::invalid_input)?;
-    let (config, _) = server::flags::settings_from(&args, &environment).map_err(Failure::error)?;
+    let (config, _) = config::flags::settings_from(&args, &environment).map_err(Failure::error)?;
     server::check_keys(&config).map_err(Failure::error)
 }

@@ -12,7 +12,7 @@ use backup::{Backup, Keys, Point, Range, RestoreOptions, Store, Target, times};
 use super::RestorePlan;
 use super::gap::{SavedPoint, SavedRange};
 use crate::cluster::ids::request_number;
-use crate::config::Config;
+use config::Config;
 
 #[cfg(not(feature = "program"))]
 const UNSUPPORTED: &str = "reading a backup needs the feature `program` of etcd-rs-server";

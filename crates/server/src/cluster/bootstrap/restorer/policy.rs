@@ -8,8 +8,9 @@
 #[cfg(test)]
 mod tests;
 
+use config::restore_request::RestoreRequest;
+
 use crate::cluster::ids::request_number;
-use crate::config::restore_request::RestoreRequest;
 
 /// What a request must know about the data of a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -14,7 +14,7 @@ struct Script {
 
 impl Script {
     fn new() -> Self {
-        let reserve_max = crate::config::Config::default().disk_reserve_bytes;
+        let reserve_max = config::Config::default().disk_reserve_bytes;
         let facts = Facts { reserve_max, id: 1, is_ready: true, is_voter: true, ..Facts::default() };
         Self { facts, decision: Decision::default() }
     }

@@ -20,24 +20,24 @@ prepare: ## Install what the build needs besides Rust, where it is missing.
 
 # All programs are one file, which goes by its name.
 build: prepare ## Build the server and the tools, optimised, into target/release.
-	@if [ ! -e target/release/etcd-rs-ctl ]; then \
+	@if [ ! -e target/release/etcd-rs ]; then \
 		echo "Building etcd-rs. The first build with full optimisation takes much longer than that of make run."; \
-	elif ! scripts/is-fresh target/release/etcd-rs-ctl; then \
+	elif ! scripts/is-fresh target/release/etcd-rs; then \
 		echo "Building what has changed in etcd-rs. This takes a few minutes."; \
 	fi
-	@$(COMMIT) $(CARGO) build --release --locked --package etcd-rs-ctl --bin etcd-rs-ctl
-	@: >target/release/etcd-rs-ctl.stamp
-	@ln -sf etcd-rs-ctl target/release/etcd-rs
-	@ln -sf etcd-rs-ctl target/release/etcd-rs-utl
+	@$(COMMIT) $(CARGO) build --release --locked --package etcd-rs
+	@: >target/release/etcd-rs.stamp
+	@ln -sf etcd-rs target/release/etcd-rs-ctl
+	@ln -sf etcd-rs target/release/etcd-rs-utl
 
 # With an example, Cargo selects the features of the tests, so they compile no dependency again. The tests replace
 # Cargo's binary with their own, so this keeps a copy.
 quick-build: prepare
 	@[ -e target/bin/etcd-rs ] || echo "Building etcd-rs. The first build compiles RocksDB, and may take a quarter of an hour."
-	@$(COMMIT) $(CARGO) build --locked --config .cargo/run.toml --workspace --bin etcd-rs-ctl --example keep_alive
-	@mkdir -p target/bin && install $(DEBUG)/etcd-rs-ctl target/bin/etcd-rs-ctl
-	@ln -sf etcd-rs-ctl target/bin/etcd-rs
-	@ln -sf etcd-rs-ctl target/bin/etcd-rs-utl
+	@$(COMMIT) $(CARGO) build --locked --config .cargo/run.toml --workspace --bin etcd-rs --example keep_alive
+	@mkdir -p target/bin && install $(DEBUG)/etcd-rs target/bin/etcd-rs
+	@ln -sf etcd-rs target/bin/etcd-rs-ctl
+	@ln -sf etcd-rs target/bin/etcd-rs-utl
 
 run: quick-build ## Run the server; pass flags with ARGS="...".
 	@scripts/run $(ARGS)

@@ -29,7 +29,7 @@ jobs:
       - run: git config --global --add safe.directory "$PWD"
       - name: Check that the tag names the version
         run: |
-          version=$(cargo pkgid --locked --package etcd-rs-ctl | sed 's/.*[@#]//')
+          version=$(cargo pkgid --locked --package etcd-rs | sed 's/.*[@#]//')
           [ "$GITHUB_REF_NAME" = "v$version" ] || { echo "The tag must be v$version." >&2; exit 1; }
       - run: make dist ARCH=${{ matrix.arch }}
       - uses: actions/upload-artifact@v6

@@ -101,6 +101,7 @@ impl Discovery {
 }
 
 impl Registry {
+    /// Whether the member finds its cluster through a registry.
     pub fn is_set(&self) -> bool {
         !self.endpoints.is_empty()
     }

@@ -16,6 +16,9 @@ pub enum Error {
         /// The error of the operating system.
         source: io::Error,
     },
+    /// The TLS settings contradict each other.
+    #[error(transparent)]
+    Tls(#[from] tls::Error),
 }
 
 /// The result of this crate's operations.

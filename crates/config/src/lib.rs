@@ -492,6 +492,7 @@ impl Config {
         i64::try_from(millis.div_ceil(1000)).unwrap_or(i64::MAX)
     }
 
+    /// Whether the console is on, with or without writes.
     pub const fn serves_console(&self) -> bool {
         self.console || self.console_write
     }

@@ -75,7 +75,7 @@ pub fn init(config: &Config) -> Result<()> {
 }
 
 /// Waits for the queued lines. A caller that ends the process without `exit` must call this first.
-pub(crate) extern "C" fn flush() {
+pub extern "C" fn flush() {
     QUEUES.get().into_iter().flatten().for_each(|queue| queue.flush(FLUSH_TIMEOUT));
 }
 

@@ -43,6 +43,7 @@ impl PeerTls {
         Ok(())
     }
 
+    /// The rules by which the peer port verifies certificates.
     pub fn side(&self) -> Side {
         Side::Peer { skip_san_verification: self.skip_san_verification }
     }

@@ -1,6 +1,8 @@
 //! The command tree, and how a command line is matched to a command.
 
 /// The action of a command that runs an async function.
+#[doc(hidden)]
+#[macro_export]
 macro_rules! run {
     ($function:ident) => {
         $crate::command::Action::Run(|invocation| Box::pin($function(invocation)))
@@ -13,9 +15,7 @@ mod auth;
 mod backup;
 mod check;
 mod compaction;
-#[cfg(test)]
-mod completeness;
-pub(crate) mod completion;
+pub mod completion;
 mod defrag;
 mod del;
 mod downgrade;
@@ -23,9 +23,9 @@ mod du;
 mod elect;
 mod endpoint;
 #[cfg(any(test, feature = "fuzzing"))]
-pub(crate) mod fuzzing;
+pub mod fuzzing;
 mod get;
-pub(crate) mod help;
+pub mod help;
 mod history;
 mod key_files;
 mod lease;
@@ -34,7 +34,7 @@ mod ls;
 mod make_mirror;
 mod member;
 mod move_leader;
-pub(crate) mod options;
+pub mod options;
 mod put;
 mod quota;
 mod restore;
@@ -46,7 +46,7 @@ mod tokens;
 mod top;
 mod txn;
 mod user;
-pub(crate) mod version;
+pub mod version;
 mod watch;
 
 use std::future::Future;
@@ -58,24 +58,23 @@ use crate::global::{self, Environment};
 use crate::output::out;
 use crate::program::Program;
 
-use session::Session;
-pub(crate) use session::{Invocation, say};
+pub use session::{Invocation, Session, say};
 
 /// One command.
 #[derive(Debug)]
-pub(crate) struct Command {
-    pub(crate) name: &'static str,
+pub struct Command {
+    pub name: &'static str,
     /// The second part of the help; lines are separated by `\n`.
-    pub(crate) usage: &'static str,
-    pub(crate) short: &'static str,
+    pub usage: &'static str,
+    pub short: &'static str,
     /// More than fits on a line; lines are separated by `\n`.
-    pub(crate) long: &'static str,
-    pub(crate) flags: &'static [Flag],
-    pub(crate) action: Action,
+    pub long: &'static str,
+    pub flags: &'static [Flag],
+    pub action: Action,
 }
 
 /// What a command does when it is run.
-pub(crate) enum Action {
+pub enum Action {
     /// A group of subcommands, which inherit its flags. Run alone, it prints its help.
     Parent(&'static [&'static Command]),
     Run(fn(Invocation) -> Running),
@@ -91,7 +90,7 @@ impl std::fmt::Debug for Action {
 }
 
 /// A running command.
-pub(crate) type Running = Pin<Box<dyn Future<Output = Outcome>>>;
+pub type Running = Pin<Box<dyn Future<Output = Outcome>>>;
 
 /// The flag `--help`, which every command has.
 static HELP: Flag = Flag::bool("help", "show this help").short('h');
@@ -118,8 +117,8 @@ const ADDED: [&str; 15] = [
     "undelete",
 ];
 
-/// The root command of etcdctl.
-pub(crate) static ROOT: Command = Command::new(
+/// The root command of etcdctl, without the [offline commands](root_with).
+pub static ROOT: Command = Command::new(
     "",
     "",
     "A command line client for etcd v3.",
@@ -164,30 +163,40 @@ pub(crate) static ROOT: Command = Command::new(
 )
 .flags(&global::FLAGS);
 
+/// The root command of `etcd-rs-ctl`, with further subcommands of `snapshot`. Those read files, for which they need the server.
+///
+/// The result is never freed, so call this once.
+#[must_use]
+pub fn root_with(offline_snapshot: &[&'static Command]) -> &'static Command {
+    let snapshot = snapshot::COMMAND.with_children([snapshot::COMMAND.children(), offline_snapshot].concat());
+    let others = ROOT.children().iter().copied().filter(|child| child.name != snapshot.name);
+    ROOT.with_children(others.chain([snapshot]).collect())
+}
+
 impl Command {
     /// A command without flags and a long description.
-    pub(crate) const fn new(
-        name: &'static str,
-        usage: &'static str,
-        short: &'static str,
-        action: Action,
-    ) -> Self {
+    pub const fn new(name: &'static str, usage: &'static str, short: &'static str, action: Action) -> Self {
         Self { name, usage, short, long: "", flags: &[], action }
     }
 
-    pub(crate) const fn long(self, long: &'static str) -> Self {
+    pub const fn long(self, long: &'static str) -> Self {
         Self { long, ..self }
     }
 
-    pub(crate) const fn flags(self, flags: &'static [Flag]) -> Self {
+    pub const fn flags(self, flags: &'static [Flag]) -> Self {
         Self { flags, ..self }
     }
 
-    pub(crate) fn children(&self) -> &'static [&'static Self] {
+    pub fn children(&self) -> &'static [&'static Self] {
         match self.action {
             Action::Parent(children) => children,
             Action::Run(_) => &[],
         }
+    }
+
+    fn with_children(&self, mut children: Vec<&'static Self>) -> &'static Self {
+        children.sort_by_key(|child| child.name);
+        Box::leak(Box::new(Self { action: Action::Parent(children.leak()), ..*self }))
     }
 
     /// Finds a subcommand by its name or by a unique prefix of it.
@@ -206,10 +215,10 @@ impl Command {
 }
 
 /// The commands from the root to the selected one.
-pub(crate) type Path = Vec<&'static Command>;
+pub type Path = Vec<&'static Command>;
 
 /// The flags that a command accepts: its own, then the inherited ones.
-pub(crate) fn flags_of(path: &[&'static Command]) -> Vec<&'static Flag> {
+pub fn flags_of(path: &[&'static Command]) -> Vec<&'static Flag> {
     let own = path.last().map_or(&[][..], |command| command.flags);
     let root = (path.len() == 1).then_some(&VERSION);
     own.iter().chain([&HELP]).chain(root).chain(inherited(path)).collect()
@@ -222,7 +231,7 @@ pub(crate) fn inherited(path: &[&'static Command]) -> Vec<&'static Flag> {
 }
 
 /// The names of the commands in a path, without the program.
-pub(crate) fn words(path: &[&'static Command]) -> String {
+pub fn words(path: &[&'static Command]) -> String {
     path.iter().skip(1).map(|command| command.name).collect::<Vec<_>>().join(" ")
 }
 
@@ -230,7 +239,7 @@ pub(crate) fn words(path: &[&'static Command]) -> String {
 ///
 /// Flags may come before the name of the command and between its words. An unknown flag is assumed to take a
 /// value, as in cobra.
-pub(crate) fn find(root: &'static Command, mut args: Vec<Vec<u8>>) -> Outcome<(Path, Vec<Vec<u8>>)> {
+pub fn find(root: &'static Command, mut args: Vec<Vec<u8>>) -> Outcome<(Path, Vec<Vec<u8>>)> {
     let mut path: Path = vec![root];
     while let Some(at) = first_word(&flags_of(&path), &args) {
         let word = String::from_utf8_lossy(&args[at]).into_owned();
@@ -293,16 +302,16 @@ fn unknown_command(root: &Command, word: &str) -> Failure {
 }
 
 /// Runs a command line.
-pub(crate) async fn run(program: Program, args: Vec<Vec<u8>>, environment: Environment) -> Outcome {
+pub async fn run(root: &'static Command, args: Vec<Vec<u8>>, environment: Environment) -> Outcome {
     // An unknown flag hides the word after it, so the path may miss the command that was meant.
     let means_check = [&b"check"[..], b"cluster"].iter().all(|word| args.iter().any(|arg| arg == word));
     let usage_error = |failure| if means_check { check::no_finding(failure) } else { failure };
-    let (path, args) = find(program.root(), args).map_err(usage_error)?;
+    let (path, args) = find(root, args).map_err(usage_error)?;
     let command = path[path.len() - 1];
     let parsed = flags::parse(&flags_of(&path), &args)
         .map_err(|message| usage_error(Failure::error(message).with_hint(help::usage(&path))))?;
     if parsed.on("version") && path.len() == 1 {
-        return Ok(out(version::text(program))?);
+        return Ok(out(version::text(Program::of(root)))?);
     }
     match command.action {
         Action::Run(run) if !parsed.on("help") => run(Invocation { path, parsed, environment }).await,

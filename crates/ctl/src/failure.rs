@@ -3,16 +3,16 @@
 use std::io;
 
 /// The result of a command.
-pub(crate) type Outcome<T = ()> = Result<T, Failure>;
+pub type Outcome<T = ()> = Result<T, Failure>;
 
 /// An unsuccessful end of the program.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Failure {
-    pub(crate) code: u8,
+pub struct Failure {
+    pub code: u8,
     /// Printed as `Error: <message>`; `None` if the command has already printed the error.
-    pub(crate) message: Option<String>,
+    pub message: Option<String>,
     /// Printed after the message: the usage of the command, or where to find help.
-    pub(crate) hint: Option<String>,
+    pub hint: Option<String>,
 }
 
 impl Failure {
@@ -21,7 +21,7 @@ impl Failure {
     }
 
     /// A rejected request or an invalid flag.
-    pub(crate) fn error(message: impl ToString) -> Self {
+    pub fn error(message: impl ToString) -> Self {
         Self::new(1, message)
     }
 
@@ -31,12 +31,12 @@ impl Failure {
     }
 
     /// Another process has the files open. etcdutl panics in this case, which exits with code 2.
-    pub(crate) fn locked(message: impl ToString) -> Self {
+    pub fn locked(message: impl ToString) -> Self {
         Self::new(2, message)
     }
 
     /// Invalid input on stdin.
-    pub(crate) fn invalid_input(message: impl ToString) -> Self {
+    pub fn invalid_input(message: impl ToString) -> Self {
         Self::new(3, message)
     }
 
@@ -46,21 +46,21 @@ impl Failure {
     }
 
     /// The server ended a stream.
-    pub(crate) fn interrupted(message: impl ToString) -> Self {
+    pub fn interrupted(message: impl ToString) -> Self {
         Self::new(5, message)
     }
 
     /// Invalid arguments.
-    pub(crate) fn bad_args(message: impl ToString) -> Self {
+    pub fn bad_args(message: impl ToString) -> Self {
         Self::new(128, message)
     }
 
     /// The command has already printed its errors.
-    pub(crate) fn silent(code: u8) -> Self {
+    pub fn silent(code: u8) -> Self {
         Self { code, message: None, hint: None }
     }
 
-    pub(crate) fn with_hint(mut self, hint: impl Into<String>) -> Self {
+    pub fn with_hint(mut self, hint: impl Into<String>) -> Self {
         self.hint = Some(hint.into());
         self
     }

@@ -13,19 +13,19 @@ use std::time::Duration;
 
 use crate::failure::{Failure, Outcome};
 
-pub(crate) use part_file::PartFile;
-pub(crate) use scratch_dir::ScratchDir;
+pub use part_file::PartFile;
+pub use scratch_dir::ScratchDir;
 
 /// The interval between attempts to lock a file.
-pub(crate) const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(50);
+pub const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Converts an argument to a path.
-pub(crate) fn path(argument: &[u8]) -> PathBuf {
+pub fn path(argument: &[u8]) -> PathBuf {
     OsString::from_vec(argument.to_vec()).into()
 }
 
 /// Converts the name of a snapshot or a key file to write. Refuses `-`, which users pass for stdout: a file of that name would hold secrets.
-pub(crate) fn output_path(argument: &[u8]) -> Outcome<PathBuf> {
+pub fn output_path(argument: &[u8]) -> Outcome<PathBuf> {
     if argument == b"-" {
         return Err(Failure::bad_args(
             "cannot write this file to standard output; for a file named -, pass ./-",
@@ -35,7 +35,7 @@ pub(crate) fn output_path(argument: &[u8]) -> Outcome<PathBuf> {
 }
 
 /// Whether `path` still refers to this file.
-pub(crate) fn is_named(file: &File, path: &Path) -> io::Result<bool> {
+pub fn is_named(file: &File, path: &Path) -> io::Result<bool> {
     let (file, named) = (file.metadata()?, fs::metadata(path)?);
     Ok((file.dev(), file.ino()) == (named.dev(), named.ino()))
 }

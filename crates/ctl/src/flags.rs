@@ -12,18 +12,18 @@ use crate::go;
 
 /// The definition of a flag.
 #[derive(Debug)]
-pub(crate) struct Flag {
-    pub(crate) name: &'static str,
-    pub(crate) short: Option<char>,
-    pub(crate) kind: Kind,
+pub struct Flag {
+    pub name: &'static str,
+    pub short: Option<char>,
+    pub kind: Kind,
     /// The default value, as text.
-    pub(crate) default: &'static str,
-    pub(crate) help: &'static str,
+    pub default: &'static str,
+    pub help: &'static str,
 }
 
 /// The type of a flag's value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub enum Kind {
     Bool,
     Int,
     /// An unsigned integer.
@@ -35,38 +35,33 @@ pub(crate) enum Kind {
 }
 
 impl Flag {
-    pub(crate) const fn new(
-        name: &'static str,
-        kind: Kind,
-        default: &'static str,
-        help: &'static str,
-    ) -> Self {
+    pub const fn new(name: &'static str, kind: Kind, default: &'static str, help: &'static str) -> Self {
         Self { name, short: None, kind, default, help }
     }
 
-    pub(crate) const fn bool(name: &'static str, help: &'static str) -> Self {
+    pub const fn bool(name: &'static str, help: &'static str) -> Self {
         Self::new(name, Kind::Bool, "false", help)
     }
 
-    pub(crate) const fn int(name: &'static str, help: &'static str) -> Self {
+    pub const fn int(name: &'static str, help: &'static str) -> Self {
         Self::new(name, Kind::Int, "0", help)
     }
 
-    pub(crate) const fn uint(name: &'static str, default: &'static str, help: &'static str) -> Self {
+    pub const fn uint(name: &'static str, default: &'static str, help: &'static str) -> Self {
         Self::new(name, Kind::Uint, default, help)
     }
 
-    pub(crate) const fn string(name: &'static str, default: &'static str, help: &'static str) -> Self {
+    pub const fn string(name: &'static str, default: &'static str, help: &'static str) -> Self {
         Self::new(name, Kind::String, default, help)
     }
 
-    pub(crate) const fn short(mut self, short: char) -> Self {
+    pub const fn short(mut self, short: char) -> Self {
         self.short = Some(short);
         self
     }
 
     /// Checks that `value` has the type of the flag. The error is Go's message.
-    pub(crate) fn check(&self, value: &str) -> Result<(), String> {
+    pub fn check(&self, value: &str) -> Result<(), String> {
         match self.kind {
             Kind::Bool => go::parse_bool(value).map(drop),
             Kind::Int => go::parse_flag_int(value).map(drop),
@@ -86,18 +81,18 @@ impl Flag {
 
 /// A parsed command line.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Parsed {
+pub struct Parsed {
     /// The given flags with their last value; lists have all values.
     values: BTreeMap<&'static str, String>,
     /// Each value of a long flag as it was typed, because a key may have commas and any bytes.
     typed: Vec<(&'static str, Vec<u8>)>,
-    pub(crate) positionals: Vec<Vec<u8>>,
+    pub positionals: Vec<Vec<u8>>,
     /// The number of positional arguments before `--`, if it was given.
-    pub(crate) before_dashes: Option<usize>,
+    pub before_dashes: Option<usize>,
 }
 
 /// Parses arguments. The error is pflag's message.
-pub(crate) fn parse(flags: &[&'static Flag], args: &[Vec<u8>]) -> Result<Parsed, String> {
+pub fn parse(flags: &[&'static Flag], args: &[Vec<u8>]) -> Result<Parsed, String> {
     let mut parsed = Parsed::default();
     let mut args = args.iter();
     while let Some(arg) = args.next() {
@@ -188,32 +183,32 @@ impl Parsed {
     }
 
     /// Whether the flag was given.
-    pub(crate) fn is_set(&self, name: &str) -> bool {
+    pub fn is_set(&self, name: &str) -> bool {
         self.values.contains_key(name)
     }
 
     /// The value of the flag, if it was given.
-    pub(crate) fn get(&self, name: &str) -> Option<&str> {
+    pub fn get(&self, name: &str) -> Option<&str> {
         self.values.get(name).map(String::as_str)
     }
 
     /// The values of a flag that may be repeated.
-    pub(crate) fn all(&self, name: &str) -> Vec<Vec<u8>> {
+    pub fn all(&self, name: &str) -> Vec<Vec<u8>> {
         self.typed.iter().filter(|(flag, _)| *flag == name).map(|(_, value)| value.clone()).collect()
     }
 
     /// Whether a boolean flag is true; false if it was not given.
-    pub(crate) fn on(&self, name: &str) -> bool {
+    pub fn on(&self, name: &str) -> bool {
         self.get(name).is_some_and(|value| go::parse_bool(value) == Ok(true))
     }
 
     /// The value of an integer flag; 0 if it was not given.
-    pub(crate) fn int(&self, name: &str) -> i64 {
+    pub fn int(&self, name: &str) -> i64 {
         self.get(name).and_then(|value| go::parse_flag_int(value).ok()).unwrap_or(0)
     }
 
     /// The value of an unsigned flag; 0 if it was not given.
-    pub(crate) fn uint(&self, name: &str) -> u64 {
+    pub fn uint(&self, name: &str) -> u64 {
         self.get(name).and_then(|value| go::parse_flag_uint(value).ok()).unwrap_or(0)
     }
 }

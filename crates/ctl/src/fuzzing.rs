@@ -1,7 +1,6 @@
 //! Fuzz targets for the parsers of user input. They panic if an invariant is violated.
 
-pub use crate::command::fuzzing::{flags, import, line};
-pub use crate::deployment::fuzzing::init;
+pub use crate::command::fuzzing::{import, line};
 use crate::{go, kubernetes, secrets};
 
 /// Parses and formats Go's strings, numbers and durations, and redacts the text.
@@ -41,9 +40,7 @@ mod tests {
     fn seeds_and_mutated_seeds_violate_no_invariant() {
         testing::smoke::run("ctl_go", go);
         testing::smoke::run("ctl_line", line);
-        testing::smoke::run("ctl_flags", flags);
         testing::smoke::run("ctl_import", import);
-        testing::smoke::run("ctl_init", init);
         testing::smoke::run("ctl_kubernetes", kubernetes);
     }
 }

@@ -20,7 +20,7 @@ use crate::secrets::{self, HIDDEN};
 use crate::trouble;
 
 /// The global flags, in the order in which `options` lists them.
-pub(crate) static FLAGS: [Flag; 21] = [
+pub static FLAGS: [Flag; 21] = [
     Flag::string("auth-jwt-token", "", "send this JWT instead of logging in with --user"),
     Flag::string("cacert", "", "verify the server's certificate with this CA bundle"),
     Flag::string("cert", "", "TLS certificate file of this client"),
@@ -75,19 +75,19 @@ pub(crate) static FLAGS: [Flag; 21] = [
 
 /// The values of the global flags, from the command line and the environment.
 #[derive(Debug)]
-pub(crate) struct Globals {
+pub struct Globals {
     parsed: Parsed,
-    pub(crate) format: Format,
+    pub format: Format,
     /// The user name and password. Cached, so that commands that connect to several endpoints prompt only
     /// once.
     credentials: OnceLock<Outcome<Option<(String, String)>>>,
 }
 
 /// The `ETCDCTL_*` variables of the process.
-pub(crate) type Environment = BTreeMap<String, String>;
+pub type Environment = BTreeMap<String, String>;
 
 /// Selects the `ETCDCTL_*` variables.
-pub(crate) fn environment(variables: impl Iterator<Item = (OsString, OsString)>) -> Environment {
+pub fn environment(variables: impl Iterator<Item = (OsString, OsString)>) -> Environment {
     variables
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.to_string_lossy().into_owned())))
         .filter(|(name, _)| name.starts_with("ETCDCTL_"))
@@ -104,7 +104,7 @@ pub(crate) fn without_line_end(value: &str) -> &str {
     value.trim_end_matches(['\r', '\n'])
 }
 
-pub(crate) fn variable(flag: &Flag) -> String {
+pub fn variable(flag: &Flag) -> String {
     format!("ETCDCTL_{}", flag.name.to_ascii_uppercase().replace('-', "_"))
 }
 
@@ -158,7 +158,7 @@ fn log_line(level: &str, message: &str, variable: &str) -> String {
 
 impl Globals {
     /// Reads the global flags. The environment must already be applied.
-    pub(crate) fn new(parsed: &Parsed) -> Outcome<Self> {
+    pub fn new(parsed: &Parsed) -> Outcome<Self> {
         let mut globals =
             Self { parsed: parsed.clone(), format: Format::Simple, credentials: OnceLock::new() };
         if globals.parsed.on("debug") {
@@ -177,12 +177,12 @@ impl Globals {
         }
     }
 
-    pub(crate) fn hex(&self) -> bool {
+    pub fn hex(&self) -> bool {
         self.parsed.on("hex")
     }
 
     /// The endpoints found by `--discovery-srv`, or else those of `--endpoints`; may be empty.
-    pub(crate) async fn endpoints(&self) -> Outcome<Vec<String>> {
+    pub async fn endpoints(&self) -> Outcome<Vec<String>> {
         let found = self.discovered().await?;
         let endpoints = if found.is_empty() { self.given_endpoints() } else { found };
         secrets::refuse_logins(&endpoints, "--user")?;
@@ -209,7 +209,7 @@ impl Globals {
     }
 
     /// Connects to all endpoints.
-    pub(crate) async fn connect(&self) -> Outcome<Client> {
+    pub async fn connect(&self) -> Outcome<Client> {
         self.connect_to(self.endpoints().await?).await
     }
 
@@ -302,13 +302,13 @@ impl Globals {
     }
 
     /// The user name and password, if given. Prompts for a missing password.
-    pub(crate) fn credentials(&self) -> Outcome<Option<(String, String)>> {
+    pub fn credentials(&self) -> Outcome<Option<(String, String)>> {
         let ask = || credentials(self.value("user"), self.value("password"), "Password: ");
         self.credentials.get_or_init(ask).clone()
     }
 
     /// The TLS options, if a flag requests TLS. An `https://` endpoint uses TLS even without them.
-    pub(crate) fn tls(&self) -> Outcome<Option<TlsOptions>> {
+    pub fn tls(&self) -> Outcome<Option<TlsOptions>> {
         let file = |name| Some(self.value(name)).filter(|file| !file.is_empty());
         let files = [file("cacert"), file("cert"), file("key")];
         // If insecure discovery is disabled, the server's certificate must be valid for the discovery domain.
@@ -399,7 +399,7 @@ async fn connect(options: ConnectOptions) -> Outcome<Client> {
 
 /// Splits `name[:password]`. If `password` is given, `user` is only the name. Prompts for a missing password.
 /// Returns `None` if the name or the password is empty.
-pub(crate) fn credentials(user: &str, password: &str, question: &str) -> Outcome<Option<(String, String)>> {
+pub fn credentials(user: &str, password: &str, question: &str) -> Outcome<Option<(String, String)>> {
     let (name, password) = match (user.split_once(':'), password) {
         _ if user.is_empty() => return Ok(None),
         (Some((name, password)), "") => (name, password.to_owned()),

@@ -1,11 +1,12 @@
 //! Go's formats of values, as they appear in etcdctl's input, output and error messages.
 
-pub(crate) mod process;
+pub mod process;
 mod quote;
 
-pub(crate) use api::GoDuration as Duration;
+pub use api::GoDuration as Duration;
 pub(crate) use client::dialed;
-pub(crate) use quote::{printable, printable_lines, quote, quote_char, unquote};
+pub use quote::{printable, printable_lines, quote};
+pub(crate) use quote::{quote_char, unquote};
 
 /// Parses an integer like `strconv.ParseInt(text, radix, 64)`. The error is Go's message.
 pub(crate) fn parse_int(text: &str, radix: u32) -> Result<i64, String> {
@@ -18,7 +19,7 @@ pub(crate) fn parse_int(text: &str, radix: u32) -> Result<i64, String> {
 }
 
 /// Parses an integer like `strconv.ParseUint(text, radix, 64)`. The error is Go's message.
-pub(crate) fn parse_uint(text: &str, radix: u32) -> Result<u64, String> {
+pub fn parse_uint(text: &str, radix: u32) -> Result<u64, String> {
     let fail = |why| format!("strconv.ParseUint: parsing {}: {why}", quote(text.as_bytes()));
     if text.is_empty() || !text.chars().all(|digit| digit.is_digit(radix)) {
         return Err(fail("invalid syntax"));
@@ -63,7 +64,7 @@ fn plain_digits(digits: &str) -> Option<(u32, String)> {
 }
 
 /// Parses a boolean like `strconv.ParseBool`.
-pub(crate) fn parse_bool(text: &str) -> Result<bool, String> {
+pub fn parse_bool(text: &str) -> Result<bool, String> {
     match text {
         "1" | "t" | "T" | "true" | "TRUE" | "True" => Ok(true),
         "0" | "f" | "F" | "false" | "FALSE" | "False" => Ok(false),
@@ -72,7 +73,7 @@ pub(crate) fn parse_bool(text: &str) -> Result<bool, String> {
 }
 
 /// An operating system error in Go's format: lower case and without the error number.
-pub(crate) fn os_error(error: &std::io::Error) -> String {
+pub fn os_error(error: &std::io::Error) -> String {
     let text = error.to_string();
     let text = text.split(" (os error ").next().unwrap_or_default();
     let mut letters = text.chars();

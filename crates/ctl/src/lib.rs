@@ -1,55 +1,60 @@
-//! `etcd-rs-ctl` and `etcd-rs-utl`, command lines compatible with etcdctl and etcdutl.
-//!
-//! `etcd-rs-ctl` connects to members. `etcd-rs-utl` works on the files of stopped members (`utl`), and deploys clusters to
-//! their hosts (`deployment`). Both are small programs on top of this library, and each can run as the other under the
-//! other's name (`program`).
+//! `etcd-rs-ctl`, a command line that is compatible with etcdctl.
 //!
 //! A command line is parsed with the flags of its command (`flags`, `command`), combined with the environment
 //! (`global`) and sent with the client library. The response is printed in one of five formats (`printer`).
 //! Messages and exit codes are those of etcdctl; a comment explains each deliberate difference.
+//!
+//! The package `etcd-rs` has the binary. The commands of `etcd-rs-utl` use the hidden modules of this crate.
 
 #[macro_use]
-mod command;
-mod deployment;
+#[doc(hidden)]
+pub mod command;
 mod discovery;
-mod failure;
-mod files;
-mod flags;
+#[doc(hidden)]
+pub mod failure;
+#[doc(hidden)]
+pub mod files;
+#[doc(hidden)]
+pub mod flags;
 #[cfg(any(test, feature = "fuzzing"))]
 #[doc(hidden)]
 pub mod fuzzing;
-mod global;
-mod go;
+#[doc(hidden)]
+pub mod global;
+#[doc(hidden)]
+pub mod go;
 mod https_proxy;
 mod kubernetes;
-mod output;
-mod printer;
+#[doc(hidden)]
+pub mod output;
+#[doc(hidden)]
+pub mod printer;
 mod program;
-mod progress;
-mod prompt;
-mod secrets;
-mod signals;
+#[doc(hidden)]
+pub mod progress;
+#[doc(hidden)]
+pub mod prompt;
+#[doc(hidden)]
+pub mod secrets;
+#[doc(hidden)]
+pub mod signals;
 mod trouble;
-mod utl;
 mod v2;
 
 use std::os::unix::ffi::OsStringExt;
 use std::process::ExitCode;
 
+use crate::command::Command;
 use crate::failure::{Failure, Outcome};
 use crate::output::{err_line, error_line};
+use crate::program::Program;
 
-pub use crate::program::{NamedProgram, Program};
+pub use crate::command::root_with;
 
-/// Runs the program with the arguments, environment and standard input of the process. `built_as` selects the
-/// program if its file name does not.
+/// Runs the commands below `root` with the arguments, environment and standard input of the process.
 #[must_use]
-pub fn main(built_as: Program) -> ExitCode {
-    let program = match NamedProgram::of_process() {
-        Some(NamedProgram::Tool(program)) => program,
-        Some(NamedProgram::Server) | None => built_as,
-    };
-    match run(program) {
+pub fn main(root: &'static Command) -> ExitCode {
+    match run(root) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
             if let Some(message) = &failure.message {
@@ -58,7 +63,7 @@ pub fn main(built_as: Program) -> ExitCode {
             if let Some(hint) = &failure.hint {
                 err_line(hint);
                 // etcdutl prints the error both before and after the usage.
-                if let (Some(message), Program::Utl) = (&failure.message, program)
+                if let (Some(message), Program::Utl) = (&failure.message, Program::of(root))
                     && (hint.starts_with("Usage:") || hint.ends_with("for usage."))
                 {
                     error_line(message);
@@ -69,9 +74,9 @@ pub fn main(built_as: Program) -> ExitCode {
     }
 }
 
-fn run(program: Program) -> Outcome {
+fn run(root: &'static Command) -> Outcome {
     let args: Vec<Vec<u8>> = std::env::args_os().skip(1).map(OsStringExt::into_vec).collect();
-    let environment = match program {
+    let environment = match Program::of(root) {
         Program::Ctl => global::environment(std::env::vars_os()),
         Program::Utl => global::Environment::default(),
     };
@@ -84,7 +89,7 @@ fn run(program: Program) -> Outcome {
     let outcome = if is_v2 {
         runtime.block_on(v2::run(args))
     } else {
-        runtime.block_on(command::run(program, args, environment))
+        runtime.block_on(command::run(root, args, environment))
     };
     // Dropping the runtime would wait for a DNS lookup that was abandoned.
     runtime.shutdown_background();

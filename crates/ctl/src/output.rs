@@ -3,19 +3,19 @@
 use std::io::{self, IsTerminal as _, Write};
 
 /// Writes to stdout and flushes, so that a reader of a pipe gets each event at once.
-pub(crate) fn out(bytes: impl AsRef<[u8]>) -> io::Result<()> {
+pub fn out(bytes: impl AsRef<[u8]>) -> io::Result<()> {
     let mut stdout = io::stdout().lock();
     stdout.write_all(bytes.as_ref())?;
     stdout.flush()
 }
 
 /// Writes a line to stdout.
-pub(crate) fn out_line(line: impl AsRef<[u8]>) -> io::Result<()> {
+pub fn out_line(line: impl AsRef<[u8]>) -> io::Result<()> {
     out([line.as_ref(), b"\n"].concat())
 }
 
 /// Writes a [redacted](crate::secrets::redact) line to stderr. A failure is ignored: there is no other place to report it.
-pub(crate) fn err_line(line: impl AsRef<[u8]>) {
+pub fn err_line(line: impl AsRef<[u8]>) {
     let line = crate::secrets::redact(&String::from_utf8_lossy(line.as_ref())) + "\n";
     io::stderr().lock().write_all(line.as_bytes()).unwrap_or(());
 }

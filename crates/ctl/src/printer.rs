@@ -30,15 +30,15 @@ use prost::Message as _;
 use crate::failure::{Failure, Outcome};
 use crate::go;
 
-pub(crate) use api::json::go_string as json_string;
+pub use api::json::go_string as json_string;
 pub(crate) use json::message as json_message;
 pub(crate) use simple::{interval, prefix_end};
-pub(crate) use size::si;
+pub use size::si;
 pub(crate) use table::status_with_builds;
 
 /// The values of `--write-out`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Format {
+pub enum Format {
     Simple,
     Json,
     Fields,
@@ -47,7 +47,7 @@ pub(crate) enum Format {
 }
 
 impl Format {
-    pub(crate) fn parse(name: &str) -> Option<Self> {
+    pub fn parse(name: &str) -> Option<Self> {
         match name {
             "simple" => Some(Self::Simple),
             "json" => Some(Self::Json),
@@ -61,7 +61,7 @@ impl Format {
 
 /// A response that can be printed.
 #[derive(Debug)]
-pub(crate) enum Answer<'a> {
+pub enum Answer<'a> {
     Get(&'a RangeResponse),
     Put(&'a PutResponse),
     Delete(&'a DeleteRangeResponse),
@@ -152,17 +152,17 @@ impl Answer<'_> {
 
 /// Whether to print the keys of a lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ShowKeys {
+pub enum ShowKeys {
     Yes,
     No,
 }
 
 /// The result of `endpoint health` for an endpoint, which is healthy if there is no error.
 #[derive(Debug)]
-pub(crate) struct Health {
-    pub(crate) endpoint: String,
-    pub(crate) took: Duration,
-    pub(crate) error: Option<String>,
+pub struct Health {
+    pub endpoint: String,
+    pub took: Duration,
+    pub error: Option<String>,
 }
 
 impl Health {
@@ -173,28 +173,28 @@ impl Health {
 
 /// The contents of a snapshot.
 #[derive(Debug, Default)]
-pub(crate) struct SnapshotStatus {
-    pub(crate) hash: u32,
-    pub(crate) revision: i64,
-    pub(crate) total_keys: usize,
+pub struct SnapshotStatus {
+    pub hash: u32,
+    pub revision: i64,
+    pub total_keys: usize,
     /// The size of the database in the file, in bytes.
-    pub(crate) total_size: u64,
+    pub total_size: u64,
     /// The storage version of etcd; empty before 3.6.
-    pub(crate) version: String,
+    pub version: String,
 }
 
 /// The output settings.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Printer {
-    pub(crate) format: Format,
-    pub(crate) hex: bool,
+pub struct Printer {
+    pub format: Format,
+    pub hex: bool,
     /// Whether to print only the values of keys; used by the simple format.
     pub(crate) values_only: bool,
 }
 
 impl Printer {
     /// Formats a response.
-    pub(crate) fn print(&self, answer: &Answer<'_>) -> Outcome<Vec<u8>> {
+    pub fn print(&self, answer: &Answer<'_>) -> Outcome<Vec<u8>> {
         let mut text = Vec::new();
         let known = match self.format {
             Format::Simple => {

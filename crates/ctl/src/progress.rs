@@ -28,7 +28,7 @@ const CLEAR: &str = "\x1b[K";
 /// A progress line. Dropping it without [`end`](Self::end) ends the line, so that an error message starts on
 /// a new one.
 #[derive(Debug)]
-pub(crate) struct Progress {
+pub struct Progress {
     /// Whether stderr is a terminal.
     visible: bool,
     /// When the next update is due; `None` for never.
@@ -40,13 +40,13 @@ pub(crate) struct Progress {
 }
 
 impl Progress {
-    pub(crate) fn new() -> Self {
+    pub fn new() -> Self {
         let visible = std::io::stderr().is_terminal();
         Self { visible, due: visible.then(Instant::now), work: "", open: false }
     }
 
     /// Like [`new`](Self::new), but logs lines with the message `work` if stderr is no terminal.
-    pub(crate) fn logged(work: &'static str) -> Self {
+    pub fn logged(work: &'static str) -> Self {
         let mut progress = Self::new();
         progress.work = work;
         progress.due.get_or_insert(Instant::now() + LOG_INTERVAL);
@@ -54,7 +54,7 @@ impl Progress {
     }
 
     /// Waits until the line is due to be updated, which may be never.
-    pub(crate) async fn tick(&self) {
+    pub async fn tick(&self) {
         match self.due {
             None => std::future::pending().await,
             Some(due) if due > Instant::now() => tokio::time::sleep_until(due).await,
@@ -64,7 +64,7 @@ impl Progress {
 
     /// Shows the completed share of the work, from 0 to 1, if it is known, and a text. Updates the line at
     /// most five times a second; other calls are cheap.
-    pub(crate) fn show(&mut self, part: Option<f64>, words: impl FnOnce() -> String) {
+    pub fn show(&mut self, part: Option<f64>, words: impl FnOnce() -> String) {
         if self.due.is_none_or(|due| due > Instant::now()) {
             return;
         }
@@ -77,14 +77,14 @@ impl Progress {
     }
 
     /// Clears the line, so that other output can replace it.
-    pub(crate) fn hide(&mut self) {
+    pub fn hide(&mut self) {
         if std::mem::take(&mut self.open) {
             to_stderr(&format!("\r{CLEAR}"));
         }
     }
 
     /// Shows the final state and ends the line.
-    pub(crate) fn end(mut self, part: Option<f64>, words: &str) {
+    pub fn end(mut self, part: Option<f64>, words: &str) {
         if self.visible {
             self.write(part, words);
         }
@@ -106,10 +106,10 @@ impl Drop for Progress {
 
 /// Shows the elapsed time of work that does not tell its progress, until it is dropped. The work may block.
 #[derive(Debug)]
-pub(crate) struct ElapsedTime(Option<(mpsc::Sender<()>, JoinHandle<()>)>);
+pub struct ElapsedTime(Option<(mpsc::Sender<()>, JoinHandle<()>)>);
 
 impl ElapsedTime {
-    pub(crate) fn show(work: &'static str) -> Self {
+    pub fn show(work: &'static str) -> Self {
         let (running, ended) = mpsc::channel();
         let thread = thread::Builder::new().spawn(move || {
             let (mut progress, began) = (Progress::logged(work), Instant::now());
@@ -168,7 +168,7 @@ fn at_most(at: usize, columns: usize, part: f64) -> bool {
 
 /// The completed share; 0 if `whole` is 0.
 #[expect(clippy::cast_precision_loss, reason = "it is for a bar of a few dozen columns")]
-pub(crate) fn part(done: u64, whole: u64) -> f64 {
+pub fn part(done: u64, whole: u64) -> f64 {
     if whole == 0 { 0.0 } else { (done as f64 / whole as f64).min(1.0) }
 }
 

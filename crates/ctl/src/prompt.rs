@@ -7,7 +7,7 @@ use crate::failure::{Failure, Outcome};
 use crate::output::{err_line, out, out_line};
 
 /// Prompts for a password without echo. Without a terminal, reads a line of stdin.
-pub(crate) fn ask(question: &str) -> io::Result<String> {
+pub fn ask(question: &str) -> io::Result<String> {
     // Disable the echo before the prompt appears, so that an early keystroke is not shown.
     echo("-echo");
     out(question)?;
@@ -18,14 +18,14 @@ pub(crate) fn ask(question: &str) -> io::Result<String> {
 }
 
 /// The next line of stdin, read without a prompt.
-pub(crate) fn line() -> io::Result<String> {
+pub fn line() -> io::Result<String> {
     let mut line = String::new();
     io::stdin().lock().read_line(&mut line)?;
     Ok(line.trim_end_matches(['\r', '\n']).to_owned())
 }
 
 /// Asks on stderr, which stays visible if stdout is a pipe. Only `y` and `yes` agree.
-pub(crate) fn agrees(question: &str) -> io::Result<bool> {
+pub fn agrees(question: &str) -> io::Result<bool> {
     write!(io::stderr(), "{question} [y/N] ")?;
     Ok(["y", "yes"].contains(&&*line()?.trim().to_lowercase()))
 }

@@ -12,7 +12,7 @@ const PEM_BEGIN: &str = "-----BEGIN";
 const ENCODED_PEM_BEGIN: &str = "LS0tLS1CRUdJT";
 
 /// The place of `USER:PASSWORD` in a URL, which may lack its scheme. A password may contain any character.
-pub(crate) fn login(url: &str) -> Option<Range<usize>> {
+pub fn login(url: &str) -> Option<Range<usize>> {
     let end = url.rfind('@')?;
     let is_scheme = |at: &usize| url[..*at].bytes().all(|byte| byte.is_ascii_alphanumeric());
     Some(url[..end].find("://").filter(is_scheme).map_or(0, |at| at + "://".len())..end)
@@ -38,7 +38,7 @@ pub(crate) fn refuse_logins(endpoints: &[String], flag: &str) -> Outcome {
 }
 
 /// A message without the passwords of its URLs, and without PEM text.
-pub(crate) fn redact(message: &str) -> String {
+pub fn redact(message: &str) -> String {
     let message = hide_each(message, PEM_BEGIN, |rest| {
         let end = rest.find("-----END").map(|at| at + "-----END".len());
         let end = end.and_then(|at| Some(at + rest[at..].find("-----")? + "-----".len()));

@@ -90,6 +90,7 @@ impl From<config::Error> for Error {
         match error {
             config::Error::Config(text) => Self::Config(text),
             config::Error::Io { what, source } => Self::Io { what, source },
+            config::Error::Tls(error) => Self::Tls(error),
         }
     }
 }

@@ -14,7 +14,7 @@
 //! # }
 //! ```
 //!
-//! The default feature `program` adds the proxies and the allocator, which only the program needs.
+//! The default feature `program` adds the proxies and the reader of backups, which only the program needs.
 //!
 //! # Folders
 //!

@@ -31,9 +31,11 @@ const ALL: &[(&str, &str)] = &[("AllAlpha", "ALPHA"), ("AllBeta", "BETA")];
 /// A feature gate of etcd.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Feature {
+    /// The name in `--feature-gates`.
     pub name: &'static str,
     /// The stage in etcd.
     pub stage: &'static str,
+    /// Whether the feature is on in this member.
     pub enabled: bool,
 }
 

@@ -77,6 +77,7 @@ fn record(level: Level, line: &str) -> String {
 }
 
 /// A log file, to which lines are appended, with optional rotation.
+#[derive(Debug)]
 pub struct Rotated {
     path: PathBuf,
     file: File,
@@ -93,12 +94,14 @@ impl Rotated {
         Self::open_with_mode(path, rotation, 0o666)
     }
 
+    /// Opens a file for appending. `mode` has the permissions of new files.
     pub fn open_with_mode(path: PathBuf, rotation: Option<LogRotation>, mode: u32) -> io::Result<Self> {
         let file = File::options().create(true).append(true).mode(mode).open(&path)?;
         let bytes = file.metadata()?.len();
         Ok(Self { path, file, bytes, rotation, mode, old_bytes_max: u64::MAX })
     }
 
+    /// The open file.
     pub fn file(&self) -> &File {
         &self.file
     }
@@ -116,6 +119,7 @@ impl Rotated {
             && self.rotation.is_some_and(|rotation| self.bytes + lines.len() as u64 > rotation.max_bytes)
     }
 
+    /// Appends whole lines, after a rotation if they would exceed the limit.
     pub fn write(&mut self, lines: impl AsRef<[u8]>) -> io::Result<()> {
         let lines = lines.as_ref();
         // A second rotation within a millisecond would replace the file of the first one.

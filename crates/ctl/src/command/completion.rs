@@ -8,7 +8,7 @@ use crate::flags::{Flag, Kind};
 use crate::go::quote;
 use crate::output::out;
 
-pub(crate) static COMMAND: Command = Command::new(
+pub static COMMAND: Command = Command::new(
     "completion",
     "[bash|zsh|fish|powershell]",
     "Prints a completion script for a shell",

@@ -1,7 +1,7 @@
-//! Fuzz targets for command lines, the lines of transactions and interactive watches, and the input of `import`.
+//! Fuzz targets for the lines of transactions and interactive watches, and for the input of `import`.
 
 use super::key_files::{FileEntry, json};
-use super::{Flag, ROOT, del, find, first_word, flags_of, get, put, tokens, txn, watch};
+use super::{Flag, del, first_word, get, put, tokens, txn, watch};
 use crate::flags;
 
 /// Parses a line as a comparison and an operation of a transaction, and as an interactive watch.
@@ -23,17 +23,6 @@ pub fn line(bytes: &[u8]) {
     let known: Vec<&'static Flag> = watch::COMMAND.flags.iter().collect();
     if let Ok(parsed) = flags::parse(&known, &words) {
         drop(watch::Plan::new(&parsed, &watch::Named::default()).and_then(|plan| plan.check()));
-    }
-}
-
-/// Parses a command line with one argument per line.
-pub fn flags(bytes: &[u8]) {
-    let words: Vec<_> = bytes.split(|byte| *byte == b'\n').map(<[u8]>::to_vec).collect();
-    for root in [&ROOT, &crate::utl::ROOT] {
-        let Ok((path, rest)) = find(root, words.clone()) else { continue };
-        let Ok(parsed) = flags::parse(&flags_of(&path), &rest) else { continue };
-        assert!(parsed.positionals.len() <= rest.len());
-        assert!(parsed.before_dashes.is_none_or(|before| before <= parsed.positionals.len()));
     }
 }
 

@@ -11,7 +11,7 @@ use crate::go::quote;
 use crate::output::{err_line, out};
 use crate::program::{self, Program};
 
-pub(crate) static COMMAND: Command = Command::new(
+pub static COMMAND: Command = Command::new(
     "help",
     "[command]",
     "Shows the help of a command",
@@ -79,7 +79,7 @@ fn is_ctl(path: &[&'static Command]) -> bool {
 }
 
 /// The complete help of a command.
-pub(crate) fn text(path: &[&'static Command]) -> String {
+pub fn text(path: &[&'static Command]) -> String {
     let command = path[path.len() - 1];
     // etcdutl prints only the usage; some of our commands have a description as well.
     if !is_ctl(path) && command.long.is_empty() {
@@ -103,7 +103,7 @@ pub(crate) fn text(path: &[&'static Command]) -> String {
 }
 
 /// The usage of a command, with its subcommands and flags.
-pub(crate) fn usage(path: &[&'static Command]) -> String {
+pub fn usage(path: &[&'static Command]) -> String {
     let command = path[path.len() - 1];
     let typed = words(path);
     let name = [&program::started_as(), &*typed].join(" ");

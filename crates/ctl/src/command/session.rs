@@ -20,27 +20,27 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A parsed command line.
 #[derive(Debug)]
-pub(crate) struct Invocation {
-    pub(crate) path: Path,
+pub struct Invocation {
+    pub path: Path,
     /// The flags and arguments of the command. It includes the global flags until [`session`](Self::session)
     /// takes them.
-    pub(crate) parsed: Parsed,
-    pub(crate) environment: Environment,
+    pub parsed: Parsed,
+    pub environment: Environment,
 }
 
 impl Invocation {
-    pub(crate) fn args(&self) -> &[Vec<u8>] {
+    pub fn args(&self) -> &[Vec<u8>] {
         &self.parsed.positionals
     }
 
     /// The argument at this index, as text.
-    pub(crate) fn text(&self, index: usize) -> String {
+    pub fn text(&self, index: usize) -> String {
         self.args().get(index).map(|arg| String::from_utf8_lossy(arg).into_owned()).unwrap_or_default()
     }
 
     /// Validates the global flags together with the environment. Commands check their own arguments first, so
     /// that those errors are reported first.
-    pub(crate) fn session(mut self) -> Outcome<(Session, Parsed)> {
+    pub fn session(mut self) -> Outcome<(Session, Parsed)> {
         let command = self.path[self.path.len() - 1].name;
         let known: &[&str] =
             if command == "watch" { &["ETCDCTL_WATCH_KEY", "ETCDCTL_WATCH_RANGE_END"] } else { &[] };
@@ -50,7 +50,7 @@ impl Invocation {
     }
 
     /// Validates the global flags, and connects to the cluster.
-    pub(crate) async fn connect(self) -> Outcome<(Session, Client)> {
+    pub async fn connect(self) -> Outcome<(Session, Client)> {
         let (session, _) = self.session()?;
         let client = session.connect().await?;
         Ok((session, client))
@@ -59,23 +59,20 @@ impl Invocation {
 
 /// The global settings, with which a command connects to the cluster and prints.
 #[derive(Debug)]
-pub(crate) struct Session {
+pub struct Session {
     pub(crate) globals: Globals,
     /// Whether the reason of a failed request was logged.
     has_explained: AtomicBool,
 }
 
 impl Session {
-    pub(crate) async fn connect(&self) -> Outcome<Client> {
+    pub async fn connect(&self) -> Outcome<Client> {
         self.globals.connect().await
     }
 
     /// Applies `--command-timeout` to a request. Unlike in etcdctl, its environment variable works for every
     /// command.
-    pub(crate) async fn within<T>(
-        &self,
-        request: impl IntoFuture<Output = client::Result<T>>,
-    ) -> client::Result<T> {
+    pub async fn within<T>(&self, request: impl IntoFuture<Output = client::Result<T>>) -> client::Result<T> {
         self.within_limit(self.globals.command_timeout(), request.into_future()).await
     }
 
@@ -138,15 +135,15 @@ impl Session {
         trouble::readable(error)
     }
 
-    pub(crate) fn format(&self) -> Format {
+    pub fn format(&self) -> Format {
         self.globals.format
     }
 
-    pub(crate) fn print(&self, answer: &Answer<'_>) -> Outcome {
+    pub fn print(&self, answer: &Answer<'_>) -> Outcome {
         Ok(out(self.printer().print(answer)?)?)
     }
 
-    pub(crate) fn printer(&self) -> Printer {
+    pub fn printer(&self) -> Printer {
         Printer { format: self.format(), hex: self.globals.hex(), values_only: false }
     }
 }
@@ -162,7 +159,7 @@ async fn silence<T, F: Future<Output = client::Result<T>>>(limit: Duration, prob
 }
 
 /// Prints a line that is the same in every output format.
-pub(crate) fn say(line: impl AsRef<[u8]>) -> Outcome {
+pub fn say(line: impl AsRef<[u8]>) -> Outcome {
     Ok(out_line(line)?)
 }
 

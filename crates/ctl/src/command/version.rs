@@ -10,7 +10,7 @@ const API: &str = "3.7";
 /// The version of etcdctl and etcdutl that this program is compatible with. Tools parse it.
 const ETCD: &str = "3.7.1";
 
-pub(crate) static COMMAND: Command = Command::new(
+pub static COMMAND: Command = Command::new(
     "version",
     "",
     "Shows the version",
@@ -18,7 +18,7 @@ pub(crate) static COMMAND: Command = Command::new(
 );
 
 /// The output of the command.
-pub(crate) fn text(program: Program) -> String {
+pub fn text(program: Program) -> String {
     let tool = match program {
         Program::Ctl => "ctl",
         Program::Utl => "utl",

@@ -13,14 +13,14 @@ use crate::output::err_line;
 
 /// A locked, incomplete file. Dropping it deletes the file.
 #[derive(Debug)]
-pub(crate) struct PartFile {
+pub struct PartFile {
     partial: PartialFile,
     path: PathBuf,
 }
 
 impl PartFile {
     /// Creates an empty file that will replace `path`. Waits while another process writes it.
-    pub(crate) async fn create(path: &Path) -> Outcome<Self> {
+    pub async fn create(path: &Path) -> Outcome<Self> {
         let part = PartialFile::name_for(path);
         let failed = |error: io::Error| could_not("open", "open", &[&part], &error);
         let mut has_told = false;
@@ -35,12 +35,12 @@ impl PartFile {
         }
     }
 
-    pub(crate) fn file(&self) -> &File {
+    pub fn file(&self) -> &File {
         self.partial.file()
     }
 
     /// Syncs the file and gives it its name.
-    pub(crate) fn finish(self) -> Outcome {
+    pub fn finish(self) -> Outcome {
         let Self { partial, path } = self;
         let part = partial.path().to_owned();
         // A full disk may show only now, and must not be reported as a failed rename.

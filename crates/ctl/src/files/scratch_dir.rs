@@ -14,14 +14,14 @@ const LOCK: &str = "LOCK";
 
 /// Dropping it deletes the directory. The fields are in the order of their deletion.
 #[derive(Debug)]
-pub(crate) struct ScratchDir {
+pub struct ScratchDir {
     contents: TempDir,
     _lock: File,
     _outer: TempDir,
 }
 
 impl ScratchDir {
-    pub(crate) fn create(parent: &Path) -> io::Result<Self> {
+    pub fn create(parent: &Path) -> io::Result<Self> {
         let private = Permissions::from_mode(0o700);
         let outer = tempfile::Builder::new().prefix(PREFIX).permissions(private).tempdir_in(parent)?;
         let user = outer.path().metadata()?.uid();
@@ -41,7 +41,7 @@ impl ScratchDir {
         Ok(Self { contents: TempDir::with_prefix_in("data-", outer.path())?, _lock: lock, _outer: outer })
     }
 
-    pub(crate) fn path(&self) -> &Path {
+    pub fn path(&self) -> &Path {
         self.contents.path()
     }
 }

@@ -17,7 +17,7 @@ pub(crate) fn not_started(program: &[u8], error: &io::Error) -> String {
 }
 
 /// The message for the exit status of a program.
-pub(crate) fn ended(status: ExitStatus) -> String {
+pub fn ended(status: ExitStatus) -> String {
     let Some(signal) = status.signal() else {
         return format!("exit status {}", status.code().unwrap_or(0));
     };

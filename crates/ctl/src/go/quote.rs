@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 /// Formats bytes like Go's `%q`.
-pub(crate) fn quote(bytes: &[u8]) -> String {
+pub fn quote(bytes: &[u8]) -> String {
     let mut quoted = String::with_capacity(bytes.len() + 2);
     quoted.push('"');
     for chunk in bytes.utf8_chunks() {
@@ -20,7 +20,7 @@ pub(crate) fn quote(bytes: &[u8]) -> String {
 
 /// A name from a user, such as a key, for one line on a terminal. It is [quoted](quote) if it has a character
 /// that a terminal would not show as text, or if it looks quoted.
-pub(crate) fn printable(name: &[u8]) -> String {
+pub fn printable(name: &[u8]) -> String {
     match std::str::from_utf8(name) {
         Ok(text) if text.chars().all(is_printable) && !text.starts_with('"') => text.to_owned(),
         _ => quote(name),
@@ -29,7 +29,7 @@ pub(crate) fn printable(name: &[u8]) -> String {
 
 /// Lines from a user, such as a value, for a terminal. Newlines and tabs stay; other characters that a terminal
 /// would not show as text are escaped as in [`quote`].
-pub(crate) fn printable_lines(bytes: &[u8]) -> String {
+pub fn printable_lines(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(bytes.len());
     for chunk in bytes.utf8_chunks() {
         for c in chunk.valid().chars() {

@@ -4,7 +4,7 @@ const DECIMAL: [&str; 7] = ["B", "kB", "MB", "GB", "TB", "PB", "EB"];
 const BINARY: [&str; 7] = ["B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
 
 /// A size in decimal units.
-pub(crate) fn si(bytes: u64) -> String {
+pub fn si(bytes: u64) -> String {
     in_units(bytes, 1000, &DECIMAL)
 }
 

@@ -32,9 +32,7 @@ impl Programs {
 
 /// The programs of etcd-rs. Cargo builds them once per test process, so they are up to date.
 /// `ETCD_RS_BIN=DIR` uses the programs in a directory instead.
-///
-/// Packages ship the binary of `ctl` under all three names. So in an output directory of Cargo, where `etcd-rs` is the
-/// binary of `server`, the programs are links to `etcd-rs-ctl`.
+/// An output directory of Cargo has only the binary `etcd-rs`, so the programs are then links to it, as in the packages.
 ///
 /// # Panics
 /// If they cannot be built.
@@ -48,9 +46,9 @@ pub fn programs() -> &'static Programs {
             Arc::new(AtomicBool::new(true)),
         )
         .expect("SIGINT can be handled");
-        let mut directory = given_directory().unwrap_or_else(|| build(&["--bin", "etcd-rs-ctl"]));
+        let mut directory = given_directory().unwrap_or_else(|| build(&["--bin", "etcd-rs"]));
         // Cargo lists the sources of each binary beside it.
-        if directory.join("etcd-rs-ctl.d").exists() {
+        if directory.join("etcd-rs.d").exists() {
             directory = link_as_shipped(&directory);
         }
         let program = |name| directory.join(name);
@@ -68,13 +66,13 @@ fn given_directory() -> Option<PathBuf> {
     env::var_os("ETCD_RS_BIN").map(|directory| workspace().join(directory))
 }
 
-/// Returns a subdirectory in which all programs are links to `etcd-rs-ctl`.
+/// Returns a subdirectory in which all programs are links to `etcd-rs`.
 fn link_as_shipped(built: &Path) -> PathBuf {
     let directory = built.join("shipped");
     fs::create_dir_all(&directory).unwrap_or_else(|error| panic!("{}: {error}", directory.display()));
     for name in ["etcd-rs", "etcd-rs-ctl", "etcd-rs-utl"] {
         // Another test process may have created the link.
-        if let Err(error) = symlink("../etcd-rs-ctl", directory.join(name)) {
+        if let Err(error) = symlink("../etcd-rs", directory.join(name)) {
             assert_eq!(error.kind(), ErrorKind::AlreadyExists, "linking {name} in {}", directory.display());
         }
     }

@@ -99,7 +99,7 @@ mod tests {
             ("bin", true, Some("/t/debug/build/ctl/0123/out/ctl-0123")),
             ("test", true, Some("/t/debug/deps/api-0123")),
             ("example", false, Some("/t/debug/examples/lock")),
-            ("bin", false, Some("/t/debug/etcd-rs-ctl")),
+            ("bin", false, Some("/t/debug/etcd-rs")),
         ]
         .map(|(kind, test, executable)| {
             serde_json::json!({"target": {"kind": [kind]}, "profile": {"test": test}, "executable": executable})

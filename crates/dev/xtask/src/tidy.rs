@@ -15,9 +15,11 @@ const GROUPS: &[&str] = &["compat", "dev", "support"];
 /// Crates that only some crates may depend on. `[dev-dependencies]` are not restricted.
 const CONFINED: &[(&str, &[&str])] = &[
     // The state machine and the stores know neither raft, nor a clock, nor RocksDB.
-    ("host", &["ctl", "db", "raftlog", "server", "sim"]),
+    ("host", &["db", "raftlog", "server", "sim", "utl"]),
     ("raftlog", &["bench", "datadir", "examples", "server", "sim"]),
     ("rocksdb", &["backend", "raftlog"]),
+    // A client needs no member.
+    ("server", &["bench", "bin", "e2e", "examples", "sim", "utl"]),
     // An upgrade of an external crate changes few places.
     ("object_store", &["backup"]),
     ("openraft", &["raftlog"]),
@@ -28,7 +30,7 @@ const CONFINED: &[(&str, &[&str])] = &[
         "tokio",
         &[
             "backup", "bench", "changes", "client", "ctl", "db", "e2e", "host", "net", "proxy", "raftlog",
-            "serve", "server", "sim", "tls", "v2", "examples",
+            "serve", "server", "sim", "tls", "utl", "v2", "examples",
         ],
     ),
 ];

@@ -13,7 +13,7 @@ pub(crate) fn notify_ready() -> io::Result<()> {
 }
 
 /// Asks systemd to wait at least this long from now for `READY=1`.
-pub(super) fn extend_start(time: std::time::Duration) -> io::Result<()> {
+pub(crate) fn extend_start(time: std::time::Duration) -> io::Result<()> {
     notify(&format!("EXTEND_TIMEOUT_USEC={}", time.as_micros()))
 }
 
@@ -26,7 +26,7 @@ fn send(socket: &OsStr, message: &str) -> io::Result<()> {
 }
 
 /// A name that begins with `@` is in the abstract namespace, which only Linux has; others are paths.
-pub(super) fn address(socket: &OsStr) -> io::Result<SocketAddr> {
+pub(crate) fn address(socket: &OsStr) -> io::Result<SocketAddr> {
     #[cfg(target_os = "linux")]
     if let Some(name) = socket.as_encoded_bytes().strip_prefix(b"@") {
         use std::os::linux::net::SocketAddrExt as _;

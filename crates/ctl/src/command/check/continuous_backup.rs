@@ -8,7 +8,6 @@ use client::Client;
 use diagnosis::{BackupFacts, SavedEnd};
 use tokio::time::{Instant, sleep, timeout_at};
 
-use crate::deployment::init::share;
 use crate::failure::Outcome;
 use crate::global::Globals;
 
@@ -55,7 +54,7 @@ async fn watch(
     let named = location.to_owned();
     // A share may hang.
     let opened = tokio::task::spawn_blocking(move || {
-        let is_absent = named.starts_with('/') && share::is_empty(Path::new(&named));
+        let is_absent = named.starts_with('/') && is_empty(Path::new(&named));
         Store::open(&named).map(|store| (store, is_absent))
     });
     let (store, is_absent) =
@@ -83,4 +82,9 @@ async fn watch(
         }
         sleep(PAUSE).await;
     }
+}
+
+/// Whether a directory looks like a bare mount point.
+fn is_empty(directory: &Path) -> bool {
+    std::fs::read_dir(directory).is_ok_and(|mut entries| entries.next().is_none())
 }

@@ -26,7 +26,7 @@ impl Checkout {
             checkout.stub(name, "");
         }
         checkout.stub("id", "echo 1000");
-        let built = "target/release/etcd-rs-ctl";
+        let built = "target/release/etcd-rs";
         checkout.stub(
             "cargo",
             &format!("mkdir -p target/release; echo built >{built}; echo {built}: source >{built}.d"),
@@ -103,7 +103,7 @@ fn a_static_build_compiles_nothing_twice_and_keeps_the_program_of_make_build() {
     let checkout = Checkout::new();
     fs::create_dir(checkout.path("src")).unwrap();
     for (name, text) in [
-        ("Cargo.toml", "[workspace]\n[package]\nname = 'etcd-rs-ctl'\nedition = '2024'"),
+        ("Cargo.toml", "[workspace]\n[package]\nname = 'etcd-rs'\nedition = '2024'"),
         ("src/lib.rs", ""),
         ("src/main.rs", "fn main() {}"),
     ] {
@@ -118,7 +118,7 @@ fn a_static_build_compiles_nothing_twice_and_keeps_the_program_of_make_build() {
         assert!(output.status.success(), "{line}: {output:?}");
         String::from_utf8_lossy(&output.stderr).contains("Compiling")
     };
-    let dynamic = || fs::read(checkout.path("target/release/etcd-rs-ctl")).unwrap();
+    let dynamic = || fs::read(checkout.path("target/release/etcd-rs")).unwrap();
     assert!(compiles("cargo build --release"));
     let built = dynamic();
     // The build with PGO names its target.

@@ -18,8 +18,8 @@ fn packaged(name: &str) -> (PathBuf, String) {
     drop(fs::remove_dir_all(&directory));
     // The symbols are a third of an unoptimised binary, which the task compresses four times.
     let scratch = TempDir::with_prefix("etcd-e2e-").unwrap();
-    let binary = scratch.path().join("etcd-rs-ctl");
-    run(Command::new("strip").arg("-o").arg(&binary).arg(&programs().ctl));
+    let binary = scratch.path().join("etcd-rs");
+    run(Command::new("strip").arg("-o").arg(&binary).arg(&programs().server));
     let mut task = Command::new(xtask());
     task.arg("dist").arg(&binary).arg(&directory);
     // Otherwise a commit during the tests would change the files' time.
@@ -100,16 +100,16 @@ fn the_sbom_describes_the_binary_of_the_packages() {
         let entry = sbom["dependencies"].as_array().unwrap().iter().find(|it| it["ref"] == *from);
         entry.unwrap()["dependsOn"].as_array().unwrap().contains(to)
     };
-    assert_eq!(component("etcd-rs-ctl").unwrap()["version"], env!("CARGO_PKG_VERSION"));
+    assert_eq!(component("etcd-rs").unwrap()["version"], env!("CARGO_PKG_VERSION"));
     // RocksDB's own version follows the plus.
     assert!(component("librocksdb-sys").unwrap()["version"].as_str().unwrap().contains('+'));
     assert!(component("libc6").is_some() && component("libstdc++6").is_some());
     for unlinked in ["etcd-rs-testing", "proptest", "rpm", "bindgen", "serde_derive", "windows-sys"] {
         assert_eq!(component(unlinked), None);
     }
-    assert!(depends("etcd-rs-ctl", "etcd-rs-server") && depends("etcd-rs-raftlog", "openraft"));
+    assert!(depends("etcd-rs", "etcd-rs-server") && depends("etcd-rs-raftlog", "openraft"));
     // Only the tests of this crate use `bytes`.
-    assert!(!depends("etcd-rs-ctl", "bytes"));
+    assert!(!depends("etcd-rs", "bytes"));
 
     let sum = run(Command::new("sha256sum").arg(unpacked_tarball().path().join("bin/etcd-rs")));
     assert_eq!(sbom["metadata"]["component"]["hashes"][0]["content"], sum[..64]);
@@ -167,7 +167,7 @@ fn the_units_of_the_tarball_have_the_settings_of_the_other_packages() {
 #[test]
 fn a_static_program_needs_no_modules_of_glibc() {
     let directory = TempDir::with_prefix("etcd-e2e-").unwrap();
-    let module = concat!(env!("CARGO_MANIFEST_DIR"), "/../../ctl/src/static_glibc.rs");
+    let module = concat!(env!("CARGO_MANIFEST_DIR"), "/../../bin/src/static_glibc.rs");
     run(isolated().arg("bash").arg(script("static_glibc.sh")).arg(module).current_dir(directory.path()));
 }
 

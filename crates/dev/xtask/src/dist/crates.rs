@@ -24,7 +24,7 @@ impl Crates {
         };
         let target = format!("{arch}-unknown-linux-gnu");
         let dependencies = dependencies(&cargo(format!(
-            "tree --locked --package etcd-rs-ctl --edges normal,no-proc-macro --prefix depth --target {target}"
+            "tree --locked --package etcd-rs --edges normal,no-proc-macro --prefix depth --target {target}"
         ))?)?;
         let metadata = cargo(format!("metadata --locked --format-version 1 --filter-platform {target}"))?;
         let metadata: Value =

@@ -12,7 +12,7 @@ use super::{Input, NAMES, SUMMARY, VERSION, common_files, list, read, sha256, te
 /// The user for containers that do not run as root.
 const USER: u64 = 65532;
 const VOLUME: &str = "/var/lib/etcd";
-/// Under this name the program starts the command of a container; see `crates/ctl/src/container.rs`.
+/// Under this name the program starts the command of a container; see `crates/bin/src/container.rs`.
 const ENTRYPOINT: &str = "/usr/local/bin/container-entrypoint";
 
 /// The first tag begins with the version of etcd that the server reports, because kubeadm reads it from there.

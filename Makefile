@@ -30,14 +30,12 @@ build: prepare ## Build the server and the tools, optimised, into target/release
 	@ln -sf etcd-rs target/release/etcd-rs-ctl
 	@ln -sf etcd-rs target/release/etcd-rs-utl
 
-# With an example, Cargo selects the features of the tests, so they compile no dependency again. The tests replace
-# Cargo's binary with their own, so this keeps a copy.
+# With an example, Cargo selects the features of the tests, so `make test` uses this build.
 quick-build: prepare
-	@[ -e target/bin/etcd-rs ] || echo "Building etcd-rs. The first build compiles RocksDB, and may take a quarter of an hour."
-	@$(COMMIT) $(CARGO) build --locked --config .cargo/run.toml --workspace --bin etcd-rs --example keep_alive
-	@mkdir -p target/bin && install $(DEBUG)/etcd-rs target/bin/etcd-rs
-	@ln -sf etcd-rs target/bin/etcd-rs-ctl
-	@ln -sf etcd-rs target/bin/etcd-rs-utl
+	@[ -e target/bin/etcd-rs ] || echo "Building etcd-rs. The first build compiles RocksDB, and may take ten minutes."
+	@$(COMMIT) $(CARGO) build --locked --workspace --bin etcd-rs --example keep_alive
+	@mkdir -p target/bin && for name in etcd-rs etcd-rs-ctl etcd-rs-utl; do \
+		ln -sf "$$(realpath $(DEBUG)/etcd-rs)" target/bin/$$name; done
 
 run: quick-build ## Run the server; pass flags with ARGS="...".
 	@scripts/run $(ARGS)
@@ -49,12 +47,12 @@ cluster: quick-build ## Run three members on this host until Ctrl-C; see contrib
 BUILD = $(CARGO) build --locked --workspace --message-format=json-render-diagnostics
 DEBUG = $(or $(CARGO_TARGET_DIR),target)/debug
 RUN_TESTS = $(DEBUG)/etcd-rs-runner $(DEBUG)/tests.json
-# `cargo test` leaves out the end-to-end programs, so the second argument names them.
+# `cargo test` leaves out the slow and the end-to-end programs, so the second argument names them.
 build_tests = mkdir -p $(DEBUG) && { $(BUILD) $(1) && $(BUILD) $(2); } >$(DEBUG)/tests.json
 
 test: ## Run the tests that need only Rust and the compilers; ONLY="kv:: lease" selects by name.
 	@scripts/prepare
-	@$(call build_tests,--bins --tests $(addprefix --exclude etcd-rs-,bench examples sim),--test api --test ctl --test cluster)
+	@$(call build_tests,--bin etcd-rs --bin etcd-rs-runner --tests $(addprefix --exclude etcd-rs-,bench examples sim),--test api --test ctl --test cluster)
 	@$(RUN_TESTS) quick -- $(ONLY)
 
 prepare-tests: ## Install real etcds, a browser and the other programs that `make test-all` needs.

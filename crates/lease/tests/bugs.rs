@@ -1,7 +1,5 @@
 //! Regression tests for known lease bugs. `#n` is an issue of etcd.
 
-#![allow(missing_docs, clippy::unwrap_used, reason = "a test")]
-
 use std::time::Duration;
 
 use api::LeaseId;

@@ -4,8 +4,6 @@
 //! `renew ID`, `ttl ID`, `leases`, `expired [LIMIT]`, `next`, `promote EXTEND`, `demote`, `pause`, `resume`,
 //! `checkpoints`, `checkpoint ID TTL`, `restart`.
 
-#![allow(missing_docs, clippy::unwrap_used, reason = "a test")]
-
 use std::fmt::Write as _;
 use std::time::Duration;
 

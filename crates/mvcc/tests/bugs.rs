@@ -1,7 +1,5 @@
 //! Regression tests for bugs of etcd, and for bugs specific to this design.
 
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
-
 use std::sync::Arc;
 
 use api::LeaseId;

@@ -5,8 +5,6 @@
 //! Every request puts the same value, its own number, to all keys, so every consistent state has equal
 //! values.
 
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
-
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 

@@ -1,7 +1,5 @@
 //! Compares HashKV with hashes that etcd returned for the same histories.
 
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
-
 use std::sync::Arc;
 
 use api::LeaseId;

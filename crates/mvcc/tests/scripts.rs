@@ -9,8 +9,6 @@
 //! changes FROM, record MAIN SUB, hash [N], status, stored
 //! ```
 
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
-
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::sync::Arc;

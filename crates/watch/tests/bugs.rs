@@ -1,11 +1,7 @@
 //! Regression tests for known watch bugs. `#n` is an issue of etcd.
 
-#![allow(missing_docs, clippy::unwrap_used, reason = "a test")]
-
-mod common;
-
+use crate::common::{IDENTITY, Inbox, World, delete, event_name, put, request};
 use api::etcdserverpb::WatchCreateRequest;
-use common::{IDENTITY, Inbox, World, delete, put, request};
 use etcd_rs_watch::{NO_WATCH_ID, Options};
 
 /// #15220: a progress notification could be sent before events that were still queued for a watcher, so a
@@ -70,7 +66,7 @@ fn an_event_committed_but_not_yet_published_is_sent_once() {
     let sent = inbox.read();
     let of = |id| {
         let events = sent.iter().filter(move |response| response.watch_id == id).flat_map(|r| &r.events);
-        events.map(common::event_name).collect::<Vec<_>>()
+        events.map(event_name).collect::<Vec<_>>()
     };
     assert_eq!(of(0), ["2 put a", "3 put a", "4 put a"]);
     assert_eq!(of(1), ["4 put a"]);
@@ -103,7 +99,7 @@ fn a_slow_watcher_loses_no_events_when_it_repeatedly_falls_behind() {
     for round in 0..100 {
         world.put("a", &round.to_string());
         if round % 3 == 0 {
-            seen.extend(inbox.next().iter().flat_map(|response| &response.events).map(common::event_name));
+            seen.extend(inbox.next().iter().flat_map(|response| &response.events).map(event_name));
             world.sync();
         }
     }
@@ -291,7 +287,7 @@ fn the_events_of_a_transaction_are_delivered_together_live_and_from_history() {
     world.hub.create(stream, &WatchCreateRequest { start_revision: 3, ..prefix });
     world.sync();
     let sent = inbox.read();
-    let names = |at: usize| sent[at].events.iter().map(common::event_name).collect::<Vec<_>>();
+    let names = |at: usize| sent[at].events.iter().map(event_name).collect::<Vec<_>>();
     assert_eq!(names(2), ["3 put a2", "3 del a3", "3 put a1"]);
     assert_eq!(names(4), names(2));
 }

@@ -1,15 +1,11 @@
 //! What catching up costs, counted in reads of the disk. All previous values are on the disk.
 
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
-
-mod common;
-
 use std::cmp::Reverse;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use crate::common::{IDENTITY, Inbox, World, put, request};
 use api::etcdserverpb::WatchCreateRequest;
-use common::{IDENTITY, Inbox, World, put, request};
 use etcd_rs_watch::{Options, Read};
 use mvcc::WriteTxn;
 

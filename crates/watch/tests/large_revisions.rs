@@ -1,11 +1,7 @@
 //! Revisions that the hub reads in parts.
 
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
-
-mod common;
-
+use crate::common::{IDENTITY, Inbox, World, delete, put, request};
 use api::etcdserverpb::{WatchCreateRequest, WatchResponse};
-use common::{IDENTITY, Inbox, World, delete, put, request};
 use etcd_rs_watch::Options;
 use prost::Message as _;
 

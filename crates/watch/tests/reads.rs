@@ -1,13 +1,9 @@
 //! Reads that run beside the hub. All previous values are on the disk.
 
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
-
-mod common;
-
 use std::sync::Arc;
 
+use crate::common::{IDENTITY, Inbox, World, delete, event_name, put, request};
 use api::etcdserverpb::WatchCreateRequest;
-use common::{IDENTITY, Inbox, World, delete, event_name, put, request};
 use etcd_rs_watch::{NO_WATCH_ID, Options, Read, StreamId};
 
 /// With the smaller size, each revision of several changes is large.

@@ -7,18 +7,14 @@
 //! (commits in between are withheld from the hub), `compact REV`, `sync [CHUNKS]`, `reset`, `stats`.
 //! Responses are printed after the command that caused them.
 
-#![allow(missing_docs, clippy::unwrap_used, reason = "a test")]
-
-mod common;
-
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::sync::Arc;
 
+use crate::common::{IDENTITY, Inbox, World, delete, put};
 use api::etcdserverpb::{WatchCreateRequest, WatchResponse};
 use api::mvccpb::KeyValue;
 use bytes::Bytes;
-use common::{IDENTITY, Inbox, World};
 use etcd_rs_watch::{Options, StreamId};
 use mvcc::{Commit, WriteTxn};
 
@@ -108,8 +104,8 @@ impl Stage {
 
 fn operate(txn: &mut WriteTxn<'_>, words: &[&str]) {
     match words[0] {
-        "put" => words[1..].chunks(2).for_each(|pair| common::put(txn, pair[0], pair[1])),
-        "del" => common::delete(txn, words[1], words.get(2).copied().unwrap_or_default()),
+        "put" => words[1..].chunks(2).for_each(|pair| put(txn, pair[0], pair[1])),
+        "del" => delete(txn, words[1], words.get(2).copied().unwrap_or_default()),
         other => panic!("unknown operation {other}"),
     }
 }

@@ -1,14 +1,10 @@
 //! Tests of opening, flushing and closing streams.
 
-#![allow(missing_docs, clippy::unwrap_used, reason = "a test")]
-
-mod common;
-
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use crate::common::{Inbox, World, put, request};
 use api::etcdserverpb::WatchCreateRequest;
-use common::{Inbox, World, put, request};
 use etcd_rs_watch::Outbox;
 
 /// Counts the calls to the outbox.

@@ -5,8 +5,8 @@ use std::process::Command;
 use raftlog::{CallError, Change, Node};
 use tempfile::TempDir;
 
-use crate::network::Listener;
-use crate::{Cluster, Site, TIMEOUT, applied, soon};
+use crate::cluster::network::Listener;
+use crate::cluster::{Cluster, Site, TIMEOUT, applied, soon};
 
 /// Copies the data of a member, and runs the copy at another URL. The copy advertises that URL, or the original's URL.
 pub(crate) async fn copy(cluster: &mut Cluster, id: u64, tells_its_url: bool) -> Site {

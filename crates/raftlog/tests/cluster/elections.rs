@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use raftlog::TransferError;
 
-use crate::network::Cuts;
-use crate::{Cluster, ELECTION, applied, soon};
+use crate::cluster::network::Cuts;
+use crate::cluster::{Cluster, ELECTION, applied, soon};
 
 /// Waits for a leader that leads for three election timeouts after `harm`, which must not cost it the
 /// leadership. On a busy machine another member may still be elected sometimes.

@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use raftlog::{Change, ChangeError, Config};
 
-use crate::network::Listener;
-use crate::{Cluster, applied, soon};
+use crate::cluster::network::Listener;
+use crate::cluster::{Cluster, applied, soon};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_learner_that_is_not_running_does_not_block_writes() {
@@ -170,7 +170,7 @@ async fn a_member_with_a_new_log_stops_and_elects_nobody() {
     for id in [emptied, behind] {
         soon("a proposal", cluster.node(id).propose("before".into())).await.unwrap();
     }
-    soon("a call", cluster.node(leader).call(behind, "hello".into(), crate::TIMEOUT)).await.unwrap();
+    soon("a call", cluster.node(leader).call(behind, "hello".into(), crate::cluster::TIMEOUT)).await.unwrap();
     cluster.stop(behind).await;
     let last = soon("a proposal", cluster.node(leader).propose("acknowledged".into())).await.unwrap();
     cluster.stop(emptied).await;

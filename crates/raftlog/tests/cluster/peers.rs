@@ -12,8 +12,8 @@ use raftlog::{CallError, Change, Config, Error, Node, RequestHandler};
 use tempfile::TempDir;
 use tokio::sync::watch;
 
+use crate::cluster::{Cluster, ELECTION, HEARTBEAT, TIMEOUT, applied, soon};
 use crate::journal::Journal;
-use crate::{Cluster, ELECTION, HEARTBEAT, TIMEOUT, applied, soon};
 
 /// Sends a fixed beacon and offer, records those it receives, and refuses the first two snapshots.
 struct Beacon {

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use raftlog::{Awaited, ProposeError, Submission};
 use tokio::sync::oneshot;
 
-use crate::{Cluster, applied, soon};
+use crate::cluster::{Cluster, applied, soon};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn entries_proposed_at_any_member_are_applied_in_the_same_order() {

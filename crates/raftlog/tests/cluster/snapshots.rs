@@ -7,8 +7,8 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use raftlog::Change;
 
+use crate::cluster::{Cluster, applied, soon};
 use crate::journal::HUGE;
-use crate::{Cluster, applied, soon};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_that_is_far_behind_receives_a_snapshot_and_then_entries() {

@@ -2,9 +2,9 @@
 
 use raftlog::Change;
 
-use crate::addresses::{commit, copy, node, refusal};
-use crate::network::Listener;
-use crate::{Cluster, applied, soon};
+use crate::cluster::addresses::{commit, copy, node, refusal};
+use crate::cluster::network::Listener;
+use crate::cluster::{Cluster, applied, soon};
 
 async fn restart(cluster: &mut Cluster, id: u64) {
     cluster.stop(id).await;
@@ -130,7 +130,7 @@ async fn a_second_process_does_not_replace_one_that_responds_in_its_tunnels() {
 async fn assert_refused_for_some_greetings(learner: &raftlog::Node) {
     soon("the loss of the leader", learner.leadership().wait_for(|now| now.leader.is_none())).await.unwrap();
     let failures = || learner.metrics().peers[&1].failures;
-    let (before, mut interval) = (failures(), tokio::time::interval(crate::HEARTBEAT));
+    let (before, mut interval) = (failures(), tokio::time::interval(crate::cluster::HEARTBEAT));
     while failures() < before + 3 {
         refusal(learner, 1).await;
         interval.tick().await;

@@ -33,7 +33,7 @@ async fn a_killed_process_keeps_acknowledged_entries() {
     let dir = TempDir::new().unwrap();
     for round in 1..=4 {
         let mut process = Command::new(std::env::current_exe().unwrap())
-            .args(["kill::process_to_be_killed", "--exact", "--nocapture"])
+            .args(["node::kill::process_to_be_killed", "--exact", "--nocapture"])
             .env(DIR, dir.path())
             .stdout(Stdio::piped())
             .spawn()

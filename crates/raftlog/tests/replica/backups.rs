@@ -5,8 +5,8 @@ use std::fs;
 use futures_util::future::try_join_all;
 use raftlog::{Error, Replica, ReplicaError};
 
-use crate::counter::{Counter, count};
-use crate::{Sites, under_load, until};
+use crate::replica::counter::{Counter, count};
+use crate::replica::{Sites, under_load, until};
 
 #[tokio::test]
 async fn a_backup_under_load_becomes_a_cluster_that_an_old_member_does_not_disturb() {

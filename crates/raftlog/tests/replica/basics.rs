@@ -9,7 +9,7 @@ use futures_util::future::try_join_all;
 use raftlog::{Config, Error, Machine, Replica, ReplicaBuilder, ReplicaError};
 use tokio::net::TcpListener;
 
-use crate::{ReplicaPort, TIMEOUT, soon};
+use crate::replica::{ReplicaPort, TIMEOUT, soon};
 
 #[derive(Default)]
 struct Tape(Vec<u8>);

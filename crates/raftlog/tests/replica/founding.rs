@@ -7,8 +7,8 @@ use std::time::Duration;
 use futures_util::future::try_join_all;
 use raftlog::{Config, Machine, Replica, ReplicaError};
 
-use crate::Sites;
-use crate::counter::{Counter, count};
+use crate::replica::Sites;
+use crate::replica::counter::{Counter, count};
 
 /// Regression: each first voter kept its own initial state.
 #[tokio::test]
@@ -80,6 +80,6 @@ async fn a_command_that_has_waited_in_vain_is_never_applied() {
     assert_eq!(alone.read_local(|counter| counter.0).await, Ok(7));
 
     let others = try_join_all([1, 2].map(|id| sites.member(id).open(Counter::<1>(7)))).await.unwrap();
-    crate::soon("a command", async { while alone.propose("other").await.is_err() {} }).await;
+    crate::replica::soon("a command", async { while alone.propose("other").await.is_err() {} }).await;
     assert_eq!(count(&others[0]).await, 7);
 }

@@ -7,8 +7,8 @@ use futures_util::future::join_all;
 use raftlog::{Config, Replica};
 use tokio::runtime::Builder;
 
-use crate::Sites;
-use crate::counter::Counter;
+use crate::replica::Sites;
+use crate::replica::counter::Counter;
 
 const ELECTION: Duration = Duration::from_secs(2);
 /// A call times out after 10 s, and so does a silent connection.

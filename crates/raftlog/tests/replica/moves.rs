@@ -2,8 +2,8 @@
 
 use raftlog::{Config, Replica, ReplicaError};
 
-use crate::counter::{Counter, count};
-use crate::{Sites, soon, under_load, until};
+use crate::replica::counter::{Counter, count};
+use crate::replica::{Sites, soon, under_load, until};
 
 /// Regression: the commands of the other members failed.
 #[tokio::test]

@@ -7,8 +7,8 @@ use futures_util::future::LocalBoxFuture;
 use futures_util::{FutureExt as _, StreamExt as _, stream};
 use raftlog::{Machine, Replica};
 
-use crate::counter::Counter;
-use crate::{Sites, soon, under_load};
+use crate::replica::counter::Counter;
+use crate::replica::{Sites, soon, under_load};
 
 static HOLD: Barrier = Barrier::new(2);
 

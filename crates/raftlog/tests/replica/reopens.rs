@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 use futures_util::FutureExt as _;
 use raftlog::{Config, Error, Replica, ReplicaBuilder};
 
-use crate::counter::Counter;
-use crate::{Sites, TIMEOUT, soon, until};
+use crate::replica::counter::Counter;
+use crate::replica::{Sites, TIMEOUT, soon, until};
 
 /// On a busy machine, the stop may outlast the wait. Only then may an open fail.
 async fn reopen(builder: impl Fn() -> ReplicaBuilder<Counter<1>>) -> Replica<Counter<1>> {

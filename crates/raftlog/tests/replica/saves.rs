@@ -10,7 +10,7 @@ use futures_util::future::try_join_all;
 use raftlog::{Machine, Replica, ReplicaError};
 use tokio::sync::RwLock;
 
-use crate::{Sites, soon, until};
+use crate::replica::{Sites, soon, until};
 
 /// Controls the saves of all members of one test.
 #[derive(Default)]

@@ -6,8 +6,8 @@ use std::io::{self, Read, Write};
 use futures_util::future::try_join_all;
 use raftlog::{Machine, Replica, ReplicaError};
 
-use crate::counter::{Counter, count};
-use crate::{Sites, soon, under_load, until};
+use crate::replica::counter::{Counter, count};
+use crate::replica::{Sites, soon, under_load, until};
 
 async fn restart<const VERSION: u32>(
     sites: &Sites,

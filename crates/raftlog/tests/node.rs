@@ -1,8 +1,5 @@
 //! Tests with a single member, including the behavior of openraft that they depend on.
 
-#![expect(clippy::unwrap_used, reason = "a panic shows where a test failed")]
-
-mod journal;
 mod kill;
 
 use std::fs;

@@ -1,15 +1,9 @@
 //! Tests with several members, including the behavior of openraft that they depend on.
 
-#![expect(clippy::unwrap_used, reason = "a panic shows where a test failed")]
-
-#[path = "../node/journal.rs"]
-#[expect(dead_code, reason = "some functions are only used by the tests with one member")]
-mod journal;
-mod network;
-
 mod addresses;
 mod elections;
 mod membership;
+mod network;
 mod peers;
 mod proposals;
 mod snapshots;
@@ -26,8 +20,8 @@ use futures_util::future::BoxFuture;
 use raftlog::{Config, Node, RequestHandler};
 use tempfile::TempDir;
 
+use crate::cluster::network::{Cuts, Dialer, Listener};
 use crate::journal::Journal;
-use crate::network::{Cuts, Dialer, Listener};
 
 /// The defaults. With shorter times a busy machine would cause elections.
 const HEARTBEAT: Duration = Duration::from_millis(100);

@@ -1,7 +1,5 @@
 //! Replicas, with real ports. The kills, lost disks and full disks are in the crate `e2e`.
 
-#![expect(clippy::unwrap_used, reason = "a panic shows where a test failed")]
-
 mod backups;
 mod basics;
 mod counter;

@@ -1,7 +1,7 @@
 //! Tests of the built program with invalid arguments and no server: stdout, stderr and the exit code.
 
 use std::io::Write;
-use std::process::{Command, Output, Stdio};
+use std::process::{Output, Stdio};
 
 fn ctl(args: &[&str], environment: &[(&str, &str)], stdin: &[u8]) -> Output {
     let mut command = crate::program("etcd-rs-ctl");

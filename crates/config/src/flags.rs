@@ -285,7 +285,7 @@ fn argument(flag: &Flag) -> Arg {
     }
 }
 
-/// The first lines are those of etcd, because scripts read the version from them.
+/// The first lines are the same as in etcd, because scripts read the version from them.
 fn version() -> String {
     format!(
         "etcd Version: {ETCD_VERSION}\nGit SHA: {}\netcd-rs Version: {}\nRust OS/Arch: {}/{}",
@@ -382,9 +382,9 @@ fn configure(
 /// The flags that were given on the command line, by variables or in the file.
 #[derive(Debug, Default)]
 struct Given {
-    /// Their names, and those of fixed feature gates for which another value was given.
+    /// The names of the flags, and the names of fixed feature gates for which another value was given.
     names: Vec<&'static str>,
-    /// Those that differ from their defaults, for the log.
+    /// The flags that differ from their defaults, for the log.
     settings: startup::ChangedSettings,
     /// The value of `--name` as it was typed.
     typed_name: Option<String>,
@@ -413,7 +413,8 @@ impl Given {
 
 const CONFIG_FILE: &str = "ETCD_CONFIG_FILE";
 
-/// These have no flags, because etcd gets the same arguments.
+/// The variables of a takeover. They have no flags, because etcd gets the same arguments and would reject unknown
+/// flags.
 pub const TAKEOVER_VARIABLES: [&str; 3] = ["ETCD_TAKEOVER_FROM", "ETCD_TAKEOVER_DELAY", "ETCD_TAKEOVER_TO"];
 
 /// Returns the name of a flag's environment variable.

@@ -122,10 +122,11 @@ pub struct Config {
     pub discovery: Discovery,
     /// Whether to remove all other members from the cluster, whatever the membership was.
     pub force_new_cluster: bool,
-    /// The file that these settings were read from. A member that stops looks whether it still has `force-new-cluster`.
+    /// The file that these settings were read from. A stopping member checks whether the file still has
+    /// `force-new-cluster`.
     pub config_file: Option<PathBuf>,
-    /// Whether a member without data founds the cluster, joins it or replaces its lost self, according to what the
-    /// members in `initial_cluster` report.
+    /// Whether a member without data bootstraps the cluster, joins it or replaces the member whose data it has
+    /// lost, according to what the members in `initial_cluster` report.
     pub auto_join: bool,
     /// Whether this member serves all calls while it is a learner. With `auto_join` it adds itself as a learner.
     pub observer: bool,
@@ -187,7 +188,8 @@ pub struct Config {
     pub compaction_batch_limit: usize,
     /// The length of the pauses during a compaction.
     pub compaction_sleep_interval: Duration,
-    /// The size of the block cache of the state, in bytes. The default follows the state and the memory limit.
+    /// The size of the block cache of the state, in bytes. The default depends on the size of the state and on the
+    /// memory limit.
     pub cache_bytes: Option<usize>,
     /// Whether to refuse membership changes that would lose the quorum.
     pub strict_reconfig_check: bool,
@@ -254,7 +256,7 @@ pub struct Config {
     /// When to rotate the log file, and which old files to keep.
     pub log_rotation: LogRotation,
     /// The memory for current values. The default is 32 MiB, and up to a quarter of the memory limit for values that are
-    /// read often. Many keys leave less.
+    /// read often. The default shrinks if the keys need that memory.
     pub value_cache_bytes: Option<usize>,
     /// Admits a member that cannot be called at its peer URLs, as etcd does. A copy of its data may then take its place.
     pub peer_skip_url_verification: bool,
@@ -270,7 +272,7 @@ pub struct Config {
     pub backup_location: String,
     /// The file with the keys of the backup.
     pub backup_key_file: Option<PathBuf>,
-    /// Asks once for a restore, as `--restore-request` does.
+    /// Requests a single restore, as `--restore-request` does.
     pub restore_request: String,
     /// The backup that a request reads instead of `backup_location`.
     pub restore_from: String,
@@ -280,7 +282,7 @@ pub struct Config {
     pub audit_log: Option<PathBuf>,
     /// The prefixes whose reads the audit log records; `*` for all keys.
     pub audit_reads: Vec<String>,
-    /// The default keeps ten files of 100 MiB.
+    /// The rotation of the audit log. The default keeps ten files of 100 MiB.
     pub audit_log_rotation: Option<LogRotation>,
     /// All watch streams end when the member has not been known to be current for this time. Zero means never, as in etcd.
     pub watch_leaderless_timeout: Duration,
@@ -381,7 +383,7 @@ impl Default for Config {
             audit_log: None,
             audit_reads: Vec::new(),
             audit_log_rotation: None,
-            // It outlasts elections and restarts, because some clients never reopen a watch.
+            // The default outlasts elections and restarts, because some clients never reopen a watch.
             watch_leaderless_timeout: Duration::from_secs(30),
         }
     }

@@ -38,7 +38,7 @@ pub const FATAL: &str = "etcd_rs::fatal";
 /// The name of a field whose value is a JSON object. The line gets the fields of that object, because the names
 /// of tracing's own fields are fixed at compile time.
 const FLATTENED: &str = "flattened";
-/// An exiting process gives up an output that accepts no line for this long.
+/// An exiting process stops waiting for an output that accepts no line for this long.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 
 static QUEUES: OnceLock<Vec<Arc<LineQueue>>> = OnceLock::new();
@@ -162,7 +162,7 @@ fn render(format: LogFormat, event: &Event<'_>) -> String {
     render_parts(format, level, (metadata.file().unwrap_or(""), metadata.line().unwrap_or(0)), &parts)
 }
 
-/// The line that stands in the place of dropped ones.
+/// The line that replaces dropped lines.
 fn render_gap(format: LogFormat, lines: u64) -> String {
     let message = "dropped log lines because the output was blocked".to_owned();
     let parts = EventFields { message, fields: format!(",\"dropped-lines\":{lines}") };

@@ -1,6 +1,7 @@
 //! Divides the memory limit of a member. The crate's README describes the parts.
 //!
-//! Buffers get their sizes at the start. The keys take what they need of the rest, and caches a share of what the keys leave:
+//! Buffers get their sizes at the start. The keys take what they need of the remaining memory. The caches get a
+//! share of what the keys leave:
 //!
 //! ```text
 //! program, buffers │ keys ─────► │ old indexes │ value cache │ clients
@@ -11,18 +12,18 @@ use resources::MemoryLimits;
 use super::Config;
 
 const MIB: usize = 1 << 20;
-/// A member that does not know its limit sizes its buffers for this one, and refuses nothing.
+/// A member that does not know its limit sizes its buffers for this limit, and refuses no request for lack of memory.
 const UNKNOWN_BYTES: usize = 1 << 30;
 /// The recent entries and the write buffers of the log.
 const LOG_BYTES: usize = 12 * MIB;
 /// The share of the default value cache for values that are rarely read. Watchers of previous values need it.
 const COLD_VALUE_BYTES: usize = 32 * MIB;
 
-/// The parts that do not follow the keys.
+/// The parts of the memory limit whose sizes do not depend on the keys.
 #[derive(Clone, Copy, Debug)]
 pub struct MemoryBudget {
     pub limit: Option<usize>,
-    /// What buffers and caches divide.
+    /// The memory that the buffers and caches divide among themselves.
     total: usize,
     /// Committed state that is not in files yet. A start after a crash replays it.
     pub write_buffer: usize,
@@ -35,7 +36,7 @@ pub struct MemoryBudget {
     pub watch_inbox: usize,
     /// The lines that wait for the audit log.
     pub audit: usize,
-    /// These two are limits within [`Division::clients`], which they rarely reach together.
+    /// `requests` and `responses` are limits within [`Division::clients`]. They are rarely both reached at once.
     pub requests: usize,
     pub responses: usize,
     pub windows: ReceiveWindows,
@@ -52,7 +53,7 @@ pub struct ReceiveWindows {
     pub paused_calls: usize,
 }
 
-/// The parts that follow the keys.
+/// The parts of the memory limit that shrink as the keys grow.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Division {
     pub old_indexes: usize,
@@ -62,11 +63,11 @@ pub struct Division {
 }
 
 impl MemoryBudget {
-    /// `limits` are those of the process, and `state_bytes` the size of the state's files.
+    /// `limits` are the process's limits, and `state_bytes` is the size of the state's files.
     pub fn new(config: &Config, limits: Option<MemoryLimits>, state_bytes: u64) -> Self {
         let limits = config.memory_limit_bytes.map(MemoryLimits::from).or(limits);
         let MemoryLimits { max, high: total } = limits.unwrap_or(UNKNOWN_BYTES.into());
-        // The indexes and filters of the files are about this share of them.
+        // The indexes and filters of the files take about 1/64 of the files' size.
         let blocks = usize::try_from(state_bytes / 64).unwrap_or(usize::MAX).max(32 * MIB);
         let stream = (total / 4096).clamp(MIB / 16, MIB);
         Self {
@@ -129,7 +130,8 @@ impl MemoryBudget {
         ]
     }
 
-    /// The share of the value cache that any write or read may fill. A size that the operator has chosen is all for them.
+    /// The share of the value cache that any write or read may fill. If the operator has chosen the cache's size,
+    /// that share is the whole cache.
     pub fn cold_values(&self) -> usize {
         self.value_cache.map_or(COLD_VALUE_BYTES, |_| usize::MAX)
     }
@@ -145,31 +147,33 @@ impl MemoryBudget {
         (self.total / (128 * MIB)).clamp(2, 4)
     }
 
-    /// What the fixed parts leave. Buffers are rarely full, so a tiny limit or a huge block cache still leaves room.
+    /// The memory that the fixed parts leave of `limit`. Buffers are rarely full, so a tiny limit or a huge block
+    /// cache still leaves room.
     fn room(&self, limit: usize) -> usize {
         let left = self.fixed().iter().fold(limit, |left, (_, bytes)| left.saturating_sub(*bytes));
         left.max(limit / 3)
     }
 
-    /// Beyond this, the member takes no new keys.
+    /// If the keys need more memory than this, the member accepts no new keys.
     pub fn keys_max(&self) -> usize {
         self.limit.map_or(usize::MAX, |limit| self.room(limit) - limit / 8)
     }
 
-    /// Beyond this, the member cannot load its keys. Up to here it starts, so that clients can delete keys.
+    /// If the keys need more memory than this, the member cannot load them. Up to this size it starts, so that
+    /// clients can delete keys.
     pub fn loaded_keys_max(&self) -> usize {
         self.limit
             .map_or(usize::MAX, |limit| (limit - limit / 16).saturating_sub(32 * MIB).max(self.room(limit)))
     }
 
-    /// A limit with which a member takes new keys beside these.
+    /// A memory limit with which a member still accepts new keys, if its keys already need this many bytes.
     pub fn limit_for(keys: usize) -> usize {
         (keys.saturating_mul(3).min(keys.saturating_add(keys / 2 + 256 * MIB)).saturating_add(64 * MIB) / MIB
             + 1)
         .saturating_mul(MIB)
     }
 
-    /// Divides what keys of this size leave.
+    /// Divides the memory that remains if the keys need this many bytes.
     pub fn divide(&self, keys: usize) -> Division {
         let spare = self.limit.map_or(usize::MAX, |_| self.room(self.total).saturating_sub(keys));
         let old_indexes = (self.total / 10).min(spare / 6);

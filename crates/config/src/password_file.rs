@@ -9,7 +9,7 @@
 pub struct PasswordFile {
     /// The text without its last line ends.
     pub password: String,
-    /// Names what the password includes although an editor does not show it.
+    /// Names the invisible characters in the password, if it has any.
     pub warning: Option<String>,
 }
 

@@ -8,7 +8,7 @@ pub const NUMBER_MAX: u64 = 4095;
 /// Asks the members to replace their cluster once.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RestoreRequest {
-    /// 0 asks for nothing.
+    /// The number of the request. 0 requests no restore.
     pub number: u64,
     /// The id of the only cluster that the request replaces.
     pub cluster: Option<u64>,

@@ -12,7 +12,7 @@ use crate::error::{Error, Result};
 #[derive(Clone, Default)]
 #[non_exhaustive]
 pub struct StandbyOptions {
-    /// The client URLs of the source. They count only when the cluster is founded.
+    /// The client URLs of the source. They count only when the cluster is bootstrapped.
     pub of: Vec<String>,
     /// The CA certificates that verify the source.
     pub cacert: Option<PathBuf>,

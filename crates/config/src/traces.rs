@@ -2,7 +2,7 @@
 
 use crate::error::{Error, Result};
 
-/// Samples per million calls that mean all.
+/// The sampling rate at which every call is sampled.
 const ALL: u32 = 1_000_000;
 
 /// Where to send OpenTelemetry spans of client calls, and how many.

@@ -56,7 +56,7 @@ pub struct Url {
 }
 
 impl Url {
-    /// Parses a URL. The errors are those of etcd, but never quote credentials.
+    /// Parses a URL. The errors are the same as in etcd, but never quote credentials.
     pub fn parse(text: &str) -> Result<Self, String> {
         let text = text.trim();
         if credentials(text).is_some() {

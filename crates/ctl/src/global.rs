@@ -181,7 +181,7 @@ impl Globals {
         self.parsed.on("hex")
     }
 
-    /// The endpoints found by `--discovery-srv`, or else those of `--endpoints`; may be empty.
+    /// The endpoints found by `--discovery-srv`, or else the value of `--endpoints`; may be empty.
     pub async fn endpoints(&self) -> Outcome<Vec<String>> {
         let found = self.discovered().await?;
         let endpoints = if found.is_empty() { self.given_endpoints() } else { found };

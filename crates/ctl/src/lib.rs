@@ -2,7 +2,7 @@
 //!
 //! A command line is parsed with the flags of its command (`flags`, `command`), combined with the environment
 //! (`global`) and sent with the client library. The response is printed in one of five formats (`printer`).
-//! Messages and exit codes are those of etcdctl; a comment explains each deliberate difference.
+//! Messages and exit codes are the same as in etcdctl; a comment explains each deliberate difference.
 //!
 //! The package `etcd-rs` has the binary. The commands of `etcd-rs-utl` use the hidden modules of this crate.
 

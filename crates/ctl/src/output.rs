@@ -21,7 +21,7 @@ pub fn err_line(line: impl AsRef<[u8]>) {
 }
 
 /// Writes the final error message. On a terminal its first word is red, unless `NO_COLOR` is set or the
-/// terminal has no colours. The message is escaped, because that of a server can contain text from other users.
+/// terminal has no colours. The message is escaped, because a server's message can contain text from other users.
 pub(crate) fn error_line(message: &str) {
     let message = crate::go::printable_lines(message.as_bytes());
     err_line(format!("{} {message}", if coloured() { RED_ERROR } else { "Error:" }));

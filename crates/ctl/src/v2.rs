@@ -1,7 +1,7 @@
 //! The commands of etcdctl for the v2 API, chosen by `ETCDCTL_API=2`.
 //!
 //! They speak plain HTTP, so they have nothing in common with the other commands but the terminal. Arguments,
-//! output and exit codes are those of etcdctl 3.4.
+//! output and exit codes are the same as in etcdctl 3.4.
 
 mod health;
 mod http;

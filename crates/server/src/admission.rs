@@ -213,7 +213,7 @@ mod tests {
     const ONE: ConnectionId = ConnectionId::new(1);
     const OTHER: ConnectionId = ConnectionId::new(2);
 
-    /// Regression: an update of 40 kB waited behind all lists, also behind those of its own connection.
+    /// Regression: an update of 40 kB waited behind all lists, also behind the lists of its own connection.
     #[tokio::test]
     async fn large_responses_do_not_delay_smaller_ones() {
         let admission = Admission::new(Host::REAL, 64 * MIB);

@@ -1,7 +1,7 @@
 //! The clock for leases, tokens, schedules and ids.
 //!
-//! The libraries take the time as a [`Duration`] since an origin, which is the start of the member. The clock is
-//! that of the tokio runtime, so a simulation controls it.
+//! The libraries take the time as a [`Duration`] since an origin, which is the start of the member. The clock comes
+//! from the tokio runtime, so a simulation controls it.
 
 use std::time::Duration;
 

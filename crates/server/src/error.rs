@@ -47,7 +47,7 @@ pub enum Error {
     /// The member was removed from its cluster and must not take part in it again.
     #[error("the member has been permanently removed from the cluster")]
     Removed,
-    /// The state of this member differs from that of the majority, so it must not serve clients. The text
+    /// The state of this member differs from the majority's state, so it must not serve clients. The text
     /// gives the remedy.
     #[error("{0}")]
     Diverged(String),

@@ -63,7 +63,7 @@ pub(crate) async fn serve_metrics<B>(server: Arc<GrpcServer>, request: Request<B
     }
 }
 
-/// The response to a plain HTTP request on a port for gRPC only. The text is that of gRPC for Go.
+/// The response to a plain HTTP request on a port for gRPC only. The text is the same as in gRPC for Go.
 fn no_call<B>(request: &Request<B>) -> Response<Body> {
     let content_type = request.headers().get(CONTENT_TYPE).map_or(&b""[..], HeaderValue::as_bytes);
     let content_type = String::from_utf8_lossy(content_type);
@@ -171,7 +171,7 @@ async fn route<B>(server: &Arc<GrpcServer>, request: Request<B>) -> Response<Bod
     }
 }
 
-/// The body of `/debug/vars`. It has etcd's variables except for those of the Go runtime and the command
+/// The body of `/debug/vars`. It has etcd's variables except for the Go runtime's variables and the command
 /// line, which may contain a password.
 fn variables(server: &GrpcServer) -> String {
     // The applied index is read first, so that it is not greater than the committed index.

@@ -27,7 +27,7 @@
 //! | `startup` | starts a member and stops it; it knows all folders below |
 //! | `http` | the JSON gateway, health checks and metrics |
 //! | `services` | the gRPC services: one handler for each method |
-//! | `standby` | follows another cluster, forwards writes to it, and takes over from it |
+//! | `standby` | follows another cluster, forwards writes to it, and can be promoted |
 //! | `migrate` | the settings of the offline tools, which the crate `etcd-rs-datadir` implements |
 //! | `maintenance` | background work of a leader: auto-compaction, lease expiry, space |
 //! | `apply` | passes committed entries to the crate `etcd-rs-state`, and publishes the results |

@@ -240,7 +240,7 @@ impl MemberState {
         !self.is_observer && self.members.is_learner()
     }
 
-    /// Whether this member refuses linearizable reads and renewals, because a standby may have taken over.
+    /// Whether this member refuses linearizable reads and renewals, because a standby may have been promoted.
     pub(crate) fn is_superseded(&self) -> bool {
         self.alarms.is_superseded() && !self.host.acts_as_etcd()
     }

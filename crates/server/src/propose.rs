@@ -142,8 +142,8 @@ impl Proposals {
         Self { queued_bytes_max: request_bytes.max(PROPOSAL_BYTES_MAX), ..self }
     }
 
-    /// Sets the node that receives proposals. Until then they are rejected. The current runtime must be that of
-    /// the callers.
+    /// Sets the node that receives proposals. Until then they are rejected. The current runtime must be the
+    /// callers' runtime.
     pub(crate) fn connect(&self, node: Node) {
         self.runtime.get_or_init(Handle::current);
         self.connect_to(Box::new(node));

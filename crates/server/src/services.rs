@@ -179,8 +179,8 @@ impl GrpcServer {
         }
     }
 
-    /// Serves a call from gRPC or from the JSON gateway. The path, the headers and the message frames are
-    /// those of gRPC in both cases.
+    /// Serves a call from gRPC or from the JSON gateway. The path, the headers and the message frames have gRPC's
+    /// format in both cases.
     pub(crate) async fn call(
         self: &Arc<Self>,
         path: &str,
@@ -377,8 +377,8 @@ fn answer(body: Body) -> Response<Body> {
     response
 }
 
-/// Refuses requests whose headers are invalid, or whose deadline has passed. The order of the checks is that
-/// of gRPC for Go.
+/// Refuses requests whose headers are invalid, or whose deadline has passed. The order of the checks is the same as
+/// in gRPC for Go.
 fn refusal(head: &Parts) -> Option<Response<Body>> {
     let (status, failure) = match deadline::timeout(&head.headers) {
         Err(text) => (StatusCode::BAD_REQUEST, Failure::internal(text)),

@@ -117,7 +117,7 @@ pub(crate) fn current() -> Option<Context> {
     Context::map_current(|context| context.has_active_span().then(|| context.clone()))
 }
 
-/// Starts a span below that of `parent`. It ends when the last copy of its context is dropped.
+/// Starts a span below the span of `parent`. It ends when the last copy of its context is dropped.
 pub(crate) fn child(
     parent: &Context,
     name: &'static str,
@@ -128,7 +128,7 @@ pub(crate) fn child(
     parent.with_span(span.start_with_context(tracer, parent))
 }
 
-/// Starts a span below that of the current call, if it is sampled. It ends when it is dropped.
+/// Starts a span below the current call's span, if that call is sampled. The span ends when it is dropped.
 pub(crate) fn below_current(name: &'static str) -> Option<Context> {
     Some(child(&current()?, name, []))
 }

@@ -1,4 +1,4 @@
-//! A standby: a cluster that follows another one, its *source*, and can take over from it.
+//! A standby: a cluster that follows another one, its *source*, and can be promoted to replace it.
 //!
 //! ```text
 //! client ── write ──► any member ── forward ──► source
@@ -17,7 +17,7 @@
 //! | `snapshot_file` | writes snapshots without filling the disk |
 //! | `compare` | compares the data |
 //! | `renewals` | keeps the leases of a fenced source alive |
-//! | `obstacles`, `promote` | takes over from the source |
+//! | `obstacles`, `promote` | promotes the standby |
 //! | `guard`, `key_sample` | recognizes the old source, and keeps it fenced |
 //! | `handover` | fences this cluster, and makes it a standby again |
 //!

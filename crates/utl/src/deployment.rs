@@ -1,7 +1,8 @@
 //! The deployment commands of `etcd-rs-utl`.
 //!
 //! `init` writes a cluster directory on the workstation. `deploy` applies that directory to the hosts, and `restore` restores
-//! their backup. `switch` replaces etcd in place, and needs no directory. `hosts` runs their scripts through ssh.
+//! their backup. `switch` replaces etcd in place, and needs no directory. `hosts` runs the scripts of all these
+//! commands through ssh.
 
 pub(crate) mod deploy;
 #[cfg(any(test, feature = "fuzzing"))]

@@ -1,4 +1,4 @@
-//! `migrate-from-etcd`: creates a data directory from that of a stopped etcd. The server crate does the work.
+//! `migrate-from-etcd`: creates a data directory from the directory of a stopped etcd. The server crate does the work.
 
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};

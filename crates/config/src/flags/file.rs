@@ -106,7 +106,7 @@ const FILE_ONLY: &[Flag] = flags! {
     "client-cert-allowed-cn", Kind::List, "", [client_tls.settings.allowed_cns: list], "";
 };
 
-/// Keys whose empty value etcd ignores only in the file. So it does for all lists of URLs.
+/// Keys whose empty value etcd ignores only in the file. etcd also ignores an empty list of URLs there.
 const EMPTY_IS_UNSET: &[&str] = &["initial-cluster-state", "enable-v2"];
 
 /// The contents of a configuration file.

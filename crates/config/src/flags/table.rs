@@ -112,13 +112,13 @@ impl Flag {
     fn set_bare(&self, config: &mut Config, value: &str) -> Result<(), String> {
         let is_negative = |text| GoDuration::parse(text).is_ok_and(|duration| duration.to_std().is_none());
         let value = match (self.kind, bare(value)) {
-            // Later errors quote the path.
+            // A later error would quote the path, including the password of a URL.
             (Kind::Path, bare) if bare.contains("://") && bare.contains('@') => {
                 return Err("must be a path".to_owned());
             }
             (Kind::Path, bare) => path_in_use(value, bare)?,
             (_, "") if EMPTY_IS_DEFAULT.contains(&self.name) => self.default,
-            // etcd tests whether its durations are above zero.
+            // etcd only tests whether a duration is above zero, so a negative duration acts like zero.
             (Kind::Duration, text) if self.is_duration_of_etcd() && is_negative(text) => "0s",
             (_, bare) => bare,
         };

@@ -360,7 +360,7 @@ fn members_on_all_addresses_advertise_the_default_host() {
     assert!(advertise_by_default(&mut config, &default, host));
     assert_eq!(config.initial_advertise_peer_urls, ["http://10.1.2.3:1380"]);
     assert_eq!(config.advertise_client_urls, default.advertise_client_urls);
-    // Explicit URLs stay, and so do those of a member that listens on one address.
+    // Explicit URLs stay, and so do the URLs of a member that listens on one address.
     assert!(!advertise_by_default(&mut config, &default, IpAddr::from([10, 1, 2, 4])));
     assert!(!advertise_by_default(&mut Config::default(), &default, host));
 }

@@ -20,7 +20,7 @@ use super::timestamp;
 use crate::error::{Error, Result};
 use crate::{LogOutput, LogRotation};
 
-/// The default number of rotated files of the audit log. With the current file, these are ten.
+/// The default number of rotated files of the audit log. With the current file, the log has ten files.
 pub const OLD_AUDIT_FILES: usize = 9;
 
 const JOURNAL: &str = "/run/systemd/journal/socket";

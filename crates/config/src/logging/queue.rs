@@ -13,7 +13,7 @@ use tracing::Level;
 use super::output::Output;
 use crate::LogFormat;
 
-/// About 8,000 lines.
+/// The capacity of a queue: about 8,000 lines.
 const QUEUE_BYTES: usize = 2 << 20;
 
 /// The lines for one output.

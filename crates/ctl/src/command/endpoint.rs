@@ -39,7 +39,7 @@ static HASH_KV: Command =
     Command::new("hashkv", "", "Shows the hash of the key history at each endpoint", run!(hash_kv))
         .flags(&[Flag::int("rev", "hash the history up to this revision (0: latest)")]);
 
-/// The endpoints to query: those of the global flags, or with `cluster` the client URLs of all members.
+/// The endpoints to query: the endpoints in the global flags, or with `cluster` the client URLs of all members.
 pub(super) async fn endpoints(session: &Session, cluster: bool) -> Outcome<Vec<String>> {
     if !cluster {
         return session.globals.endpoints().await;

@@ -70,7 +70,7 @@ impl Response {
         Ok(out_line(text)?)
     }
 
-    /// Prints the names of the nodes in a directory, or that of a file.
+    /// Prints the names of the nodes in a directory, or the name of a file.
     pub(super) fn list(&self, with_slash: bool) -> Outcome {
         if !self.node.dir {
             out_line(&self.node.key)?;

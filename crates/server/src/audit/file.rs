@@ -14,9 +14,9 @@ use crate::error::{Error, Result};
 
 /// The files take at most this fraction of a disk that they share with the data.
 const DISK_SHARE: u64 = 10;
-/// A longer sync would delay those of the member on the same disk, and fill the queue.
+/// A longer sync would delay the member's syncs on the same disk, and fill the queue.
 const UNSYNCED_BYTES_MAX: usize = 4 << 20;
-/// The kernel does not mix writes up to this size with those of others to the same pipe.
+/// The kernel does not mix writes up to this size with other processes' writes to the same pipe.
 const PIPE_BYTES: usize = 4096;
 /// How much of the file a start searches for the last revision.
 const TAIL_BYTES: u64 = 256 << 10;

@@ -1,4 +1,4 @@
-//! Detects members whose data differs from that of the majority.
+//! Detects members whose data differs from the majority's data.
 //!
 //! ```text
 //! follower   applies entries ── newest hashes in each heartbeat response ──┐
@@ -310,7 +310,7 @@ fn judge(known: &BTreeMap<u64, Hashes>, voters: &BTreeSet<u64>) -> Verdict {
     }
 }
 
-/// The members whose value differs from that of a majority of all `members`. Returns only 0 if values differ
+/// The members whose value differs from the value of a majority of all `members`. Returns only 0 if values differ
 /// but none has a majority, and no member if all values are equal.
 fn minority(values: &BTreeMap<u64, u32>, members: usize) -> BTreeSet<u64> {
     let mut counts: BTreeMap<&u32, usize> = BTreeMap::new();

@@ -24,10 +24,11 @@ pub(crate) const PATH: &str = "/members/join";
 /// What a member without data reports, and one whose data waits for a restore.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct EmptyMember {
-    /// The id that it has drawn.
+    /// The member id that it has chosen at random.
     pub(crate) id: u64,
-    /// A hash of the cluster that it is ready to found.
+    /// A hash of the cluster that it is ready to bootstrap.
     pub(crate) view: Option<u64>,
+    /// Whether the member has data, which waits for a restore.
     #[serde(default)]
     pub(crate) has_data: bool,
     /// Takes the place of `view` while the member has data, so that no version of etcd-rs counts it as empty.
@@ -38,12 +39,17 @@ pub(crate) struct EmptyMember {
 /// Asks the leader to add a member, in place of the one that has its URLs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct JoinRequest {
+    /// The cluster that the member wants to join.
     pub(crate) cluster_id: u64,
     /// `--initial-cluster-token`.
     pub(crate) token: String,
+    /// The id of the new member.
     pub(crate) id: u64,
+    /// The member's `--name`.
     pub(crate) name: String,
+    /// The member's peer URLs. The leader removes an existing member that has these URLs.
     pub(crate) peer_urls: Vec<String>,
+    /// Whether the member joins as a learner.
     pub(crate) is_learner: bool,
 }
 

@@ -52,7 +52,7 @@ impl Leaderless {
 
     /// Returns when a stream that requires a leader must end.
     pub(crate) async fn ends_streams(mut self) {
-        // The count may still be that of an earlier loss of the leader, so wait for its next change.
+        // The count may still come from an earlier loss of the leader, so wait for its next change.
         self.timeouts.mark_unchanged();
         let counted = async {
             self.timeouts.changed().await?;

@@ -12,7 +12,7 @@ use super::header;
 /// The client's timeout for the call, if it has sent one.
 ///
 /// # Errors
-/// The value is not valid: it must have up to eight digits and a unit. The text is that of gRPC for Go.
+/// The value is not valid: it must have up to eight digits and a unit. The text is the same as in gRPC for Go.
 pub(crate) fn timeout(headers: &HeaderMap) -> Result<Option<Duration>, String> {
     let Some(value) = headers.get(&header::TIMEOUT) else { return Ok(None) };
     parse(value.as_bytes()).map(Some).map_err(|error| format!("malformed grpc-timeout: {error}"))

@@ -59,12 +59,12 @@ impl Failure {
         Self::new(Code::NotFound, text)
     }
 
-    /// The message exceeds the receive limit. The text is that of gRPC for Go.
+    /// The message exceeds the receive limit. The text is the same as in gRPC for Go.
     pub(crate) fn too_large(length: usize, limit: usize) -> Self {
         FrameError::too_large(length, limit).into()
     }
 
-    /// The response exceeds the send limit. The text is that of gRPC for Go.
+    /// The response exceeds the send limit. The text is the same as in gRPC for Go.
     pub(crate) fn too_large_to_send(length: usize, limit: usize) -> Self {
         Self::new(
             Code::ResourceExhausted,

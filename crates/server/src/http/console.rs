@@ -41,7 +41,7 @@ pub(super) fn is_call(headers: &HeaderMap) -> bool {
 /// The user that the client certificate names, if authentication is enabled and that user exists.
 ///
 /// The browser must confirm that the page is the member's own; scripts cannot set `Sec-Fetch-Site`. A request that
-/// has passed a proxy has the certificate of the proxy, which is not that of the user.
+/// has passed a proxy has the certificate of the proxy, not the user's certificate.
 pub(super) fn certificate_user<'a>(
     server: &GrpcServer,
     headers: &HeaderMap,

@@ -1,6 +1,6 @@
 //! Automatic compaction, as configured by `--auto-compaction-mode` and `--auto-compaction-retention`.
 //!
-//! The rules are those of etcd (`server/etcdserver/api/v3compactor`):
+//! The rules are the same as in etcd (`server/etcdserver/api/v3compactor`):
 //! - By revision: every five minutes, all but the given number of newest revisions are compacted.
 //! - Periodic: the current revision is recorded ten times per hour, or ten times per period if that is
 //!   shorter. Once per hour or period, the store is compacted to the oldest record. Records are kept for one

@@ -23,7 +23,8 @@ use crate::member::MemberState;
 use crate::member::disk::DiskCheck;
 use crate::member::disk::policy::{Facts, Level, Peer};
 
-/// How often the quota and the disk are checked, unless all is [calm](crate::member::disk::policy::Decision::is_calm).
+/// How often the quota and the disk are checked, unless both have [ample
+/// room](crate::member::disk::policy::Decision::is_calm).
 const INTERVAL: Duration = Duration::from_secs(1);
 /// How often the disk is checked while it could fill up within [`INTERVAL`].
 const NEAR_INTERVAL: Duration = Duration::from_millis(50);

@@ -11,7 +11,7 @@ use crate::counter::{Counter, FROM_1_MS, FROM_1_S, FROM_10_MS, FROM_100_MS};
 use crate::grpc::Failure;
 use crate::member::ApplyTimes;
 
-/// All counters of a member, except those of [gRPC calls](crate::grpc::GrpcMetrics).
+/// All counters of a member, except the counters of [gRPC calls](crate::grpc::GrpcMetrics).
 #[derive(Debug, Default)]
 pub(crate) struct Counters {
     /// Keys put, including those in transactions.

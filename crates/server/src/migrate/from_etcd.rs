@@ -8,7 +8,7 @@ use datadir::{MemberRecord, Migrated, Migration};
 use super::founder;
 use crate::error::{Error, Result};
 
-/// Creates the data directory of a new cluster's member from that of a stopped etcd 3, which is not changed.
+/// Creates the data directory of a new cluster's member from the directory of a stopped etcd 3, which is not changed.
 #[derive(Clone, Debug)]
 pub struct Migrate {
     /// The data directory of the etcd.
@@ -25,7 +25,7 @@ pub struct Migrate {
     /// The token from which new IDs are derived. If all members have their old peer URLs, the old IDs are kept.
     pub initial_cluster_token: String,
     /// The URLs that this member announces to the other members. If empty, the old URLs of the member with
-    /// this name are used, or else those of the source.
+    /// this name are used, or else the source's URLs.
     pub initial_advertise_peer_urls: Vec<String>,
 }
 

@@ -76,7 +76,7 @@ impl Restore {
     }
 
     /// Like [`restore`](Self::restore), for only the keys with these prefixes, or for all if there are none. The keys keep
-    /// their revisions, history and leases. The store's revision, users and roles are those of the whole snapshot.
+    /// their revisions, history and leases. The store's revision, users and roles come from the whole snapshot.
     ///
     /// # Errors
     /// As [`restore`](Self::restore), or a prefix matches no key.

@@ -1,4 +1,4 @@
-//! The way back: results and errors reach the callers that wait for them.
+//! Delivers results and errors to the callers that wait for them.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -47,7 +47,7 @@ fn start_callers(proposals: &Arc<Proposals>) -> impl FnOnce() -> Vec<Status> + u
                 (number, proposals.enqueue(&put, None))
             };
             let pending: Vec<_> = (caller * REQUESTS..(caller + 1) * REQUESTS).map(enqueue).collect();
-            // A lease takes an id between those of the requests.
+            // A lease takes an id between the ids of the requests.
             proposals.next_lease_id();
             let mut errors = Vec::new();
             for (number, response) in pending {

@@ -36,9 +36,9 @@ pub(super) struct Waiting {
     pub(super) in_flight: usize,
     /// The last id and the size of each proposed batch that is not small. A batch counts while that id is awaited.
     large_batches: Vec<(u64, usize)>,
-    /// The id after that of the last proposed request.
+    /// The id after the id of the last proposed request.
     pub(super) sent_id: u64,
-    /// The id after that of the last request proposed while there was a leader.
+    /// The id after the id of the last request proposed while there was a leader.
     pub(super) led_id: u64,
     pub(super) waiters: Waiters,
     /// Whether a task is about to propose the queued requests.

@@ -149,7 +149,7 @@ impl Drop for AuditedCall<'_> {
                 let response = frame.get(PREFIX_BYTES..).unwrap_or_default();
                 // This message has only the header, with which all responses begin.
                 let header = AuthEnableResponse::decode(response).ok().and_then(|response| response.header);
-                // The revision of such a response is that of another client's change.
+                // The revision of such a response belongs to another client's change.
                 let header = header.filter(|_| !has_changed_no_key(self.method, response));
                 record.revision = header.map_or(0, |header| header.revision);
                 if self.method == Method::LeaseGrant {

@@ -143,7 +143,7 @@ impl KeyRanges {
 /// Checks that a list of operations writes each key at most once, whichever branches its nested transactions
 /// take.
 ///
-/// The rules are those of etcd's `checkIntervals`, including its gaps. A nested transaction may put a key in
+/// The rules follow etcd's `checkIntervals`, including its gaps. A nested transaction may put a key in
 /// both of its branches. It may also put a key that a later sibling deletes, but not one that an earlier
 /// sibling has deleted.
 fn keys_once(ops: &[RequestOp]) -> CheckResult<WrittenKeys> {

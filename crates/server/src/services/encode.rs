@@ -1,7 +1,7 @@
-//! Encodes responses, and defines those of the KV service.
+//! Encodes responses, and defines the KV service's responses.
 //!
 //! The store returns key-value pairs in encoded form. On the wire, an encoded message is a field of bytes, so
-//! these types contain the pairs as bytes, and the data is copied only once. Their fields are those of the
+//! these types contain the pairs as bytes, and the data is copied only once. They have the same fields as the
 //! responses in `proto/rpc.proto`; the tests decode the result with the generated code.
 
 use api::etcdserverpb::ResponseHeader;
@@ -76,7 +76,7 @@ pub(crate) struct DeleteRange {
     pub(crate) prevs: Vec<Bytes>,
 }
 
-/// `TxnResponse`. The headers of its operations contain only the revision, and those of nested transactions
+/// `TxnResponse`. The headers of its operations contain only the revision, and the headers of nested transactions
 /// are empty.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Txn {

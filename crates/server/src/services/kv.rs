@@ -145,8 +145,8 @@ fn has_many_keys(reader: &mvcc::Reader, options: &RangeOptions) -> bool {
     is_unlimited(options) && reader.count(&options.key, &options.range_end) > LARGE_KEYS
 }
 
-/// Whether all keys of a range must be read to find those of an old revision, even with a small limit. How
-/// many there were is not known.
+/// Whether all keys of a range must be read to find the keys of an old revision, even with a small limit. The
+/// number of keys at that revision is not known.
 fn walks_far_back(reader: &mvcc::Reader, options: &RangeOptions) -> bool {
     !options.range_end.is_empty() && reader.walks(options)
 }

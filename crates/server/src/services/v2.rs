@@ -1,7 +1,7 @@
 //! Serves the v2 API with the member's own services.
 //!
 //! The layer makes ordinary gRPC calls, with the permissions of the user of the HTTP request. So they are
-//! checked, counted and logged like those of other clients, and take the turns of the request's connection.
+//! checked, counted and logged like the calls of other clients, and take the turns of the request's connection.
 //!
 //! A request has at most one share of the memory for responses, which goes on to its response. Its calls reserve
 //! nothing while it has that share, and their responses are copied. So no request waits for memory while it holds

@@ -13,7 +13,7 @@ use super::{Standby, within};
 use crate::grpc::Failure;
 
 impl Standby {
-    /// The alarms of this cluster, and those of its source except the fences.
+    /// The alarms of this cluster, and its source's alarms except the fences.
     pub(crate) fn alarms(&self) -> Vec<AlarmMember> {
         let mut alarms = self.member.alarms.list(AlarmType::None);
         if self.member.standby.is_active() {

@@ -1,4 +1,4 @@
-//! Compares the data of this member with that of a source.
+//! Compares the data of this member with a source's data.
 //!
 //! etcd applies no write while it computes `HashKV`, so the comparison reads the keys in small pages instead. Each page has
 //! the current revision of this member, so that compactions cannot keep a long comparison from ending.

@@ -21,7 +21,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// Each failed download doubles the pause up to this one, because it makes the source read all its data.
 const BACKOFF_MAX: Duration = Duration::from_secs(120);
 
-/// Copies the source if this member founds a standby and has no state yet. Waits until the source can be reached.
+/// Copies the source if this member bootstraps a standby and has no state yet. Waits until the source can be reached.
 /// `given` is the backend of an [`Environment`](crate::Environment).
 ///
 /// # Errors

@@ -13,7 +13,7 @@
 //!
 //! | the source has | the file |
 //! |---|---|
-//! | a later version of each of these keys | replaces that of the last such gap, so that a busy source does not fill the disk |
+//! | a later version of each of these keys | replaces the file of the last such gap, so that a busy source does not fill the disk |
 //! | no later version of some key | stays |
 //!
 //! The file is complete before the entry is proposed, and is written only from the state that the entry follows. So a late

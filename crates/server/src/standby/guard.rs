@@ -254,7 +254,7 @@ impl Standby {
         }
     }
 
-    /// Tells the old source that this cluster has taken over. That also fences it.
+    /// Tells the old source that this cluster was promoted. That also fences it.
     pub(super) async fn seal(&self, source: &Source) -> Result<(), Failure> {
         let seal = MemberId::new(Fence::seal(self.record().tag).id());
         within(self.link.patience, source.client().raise_alarm(seal, AlarmType::Corrupt)).await?;

@@ -1,4 +1,4 @@
-//! The way back: fences this cluster, and makes it the standby of one that has its data.
+//! A handover, such as a failback: fences this cluster, and makes it the standby of one that has its data.
 
 use api::etcdserverpb::AlarmType;
 use api::internal::standby_command::Step;

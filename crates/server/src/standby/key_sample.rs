@@ -15,7 +15,7 @@ use state::standby::{KeySample, SourceNotes};
 use super::Standby;
 use crate::grpc::{Failure, blocking};
 
-/// The number of the first keys, and that of the last revisions of which one key is taken.
+/// A sample has this many keys from the start of the keyspace, and one key from each of this many last revisions.
 const SAMPLED_KEYS: i64 = 16;
 
 impl Standby {

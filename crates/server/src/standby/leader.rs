@@ -27,7 +27,7 @@ use crate::grpc::{Failure, blocking};
 const ENTRY_BYTES: usize = 512 * 1024;
 /// A larger revision, such as the delete of millions of keys, would not fit into a message between members.
 pub(super) const REVISION_BYTES_MAX: usize = 128 << 20;
-/// The number of its own last revisions that a new leader compares with those of the source.
+/// The number of its own last revisions that a new leader compares with the source's revisions.
 const COMPARED_REVISIONS: i64 = 16;
 /// The interval at which the data is compared.
 const COMPARISON_SECONDS: usize = 3600;

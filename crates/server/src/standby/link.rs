@@ -22,7 +22,7 @@ use crate::grpc::Failure;
 
 /// The shortest time between two warnings.
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
-/// The pause after a refusal, such as that of a wrong password, whose check is expensive for the source.
+/// The pause after a refusal, such as for a wrong password, whose check is expensive for the source.
 pub(super) const REFUSED_PAUSE: Duration = Duration::from_secs(5);
 
 /// A member of the source that has responded.
@@ -131,7 +131,7 @@ impl Link {
         self.refusal.send_replace(None);
         let member = Arc::new(SourceMember { source, url: url.to_owned(), generation });
         let publish = || self.member.send_if_modified(|now| now.replace(Arc::clone(&member)).is_none());
-        // Unlike `Source::revision`, this read fails at an etcd-rs from which another standby has taken over.
+        // Unlike `Source::revision`, this read fails at an etcd-rs after the promotion of another standby.
         let request =
             RangeRequest { key: "\0".into(), keys_only: true, ..RangeRequest::default() }.encode_to_vec();
         loop {

@@ -144,7 +144,7 @@ impl Standby {
             };
             total += count;
         }
-        // One is that of the leader.
+        // One of the watchers belongs to this standby's leader, which follows the source.
         Ok((total > 1).then(|| {
             format!(
                 "other clients watch the source (watchers: {}), and would get old data without an error; move them to \

@@ -1,4 +1,4 @@
-//! Takes over from the source. Any member can do that, and an attempt survives a change of the leader.
+//! Promotes the standby. Any member can do that, and an attempt survives a change of the leader.
 //!
 //! ```text
 //! checks ──► commit `begin` ──► raise the fence ──► read the final state, and reach it ──► commit `promote`

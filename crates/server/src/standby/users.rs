@@ -23,7 +23,7 @@ pub(super) const USERS_TICKS: u32 = 5;
 const GRACE_TICKS: u32 = 60;
 const GRACE_BYTES_PER_SECOND: u64 = 10 << 20;
 
-/// A difference between the users of this member and those of the source.
+/// A difference between the users of this member and the source's users.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct OldUsers {
     since: Instant,
@@ -138,8 +138,8 @@ impl Standby {
         }
     }
 
-    /// Whether the users and roles are those of the source; `None` for etcd 3.4, whose API does not tell. A promotion relies on
-    /// this, because writes must not wait for a page of metrics.
+    /// Whether the users and roles are the same as at the source; `None` for etcd 3.4, whose API does not tell. A
+    /// promotion relies on this, because writes must not wait for a page of metrics.
     pub(super) async fn has_users_of(&self, source: &Source) -> Result<Option<bool>, Failure> {
         Ok(source.users().await?.map(|found| found == self.own_users()))
     }
@@ -156,7 +156,8 @@ impl Standby {
         let snapshot = snapshot_file::download_without_keys(source, host, &self.member.data_dir).await?;
         let users = blocking(host, move || datadir::standby::users(snapshot)).await?;
         let users = users.map_err(|error| Failure::unknown(error.to_string()))?;
-        // The users of a restored source must not replace those of a standby that is about to stop or to save its state.
+        // The users of a restored source must not replace the users of a standby that is about to stop or to save
+        // its state.
         if self.life_of(source, member.generation).await?.1 != Some(true) {
             let (own, revision) = (self.member.reader.revision(), source.revision().await?);
             if revision < own || within(self.request_timeout, self.reach(revision)).await.is_err() {

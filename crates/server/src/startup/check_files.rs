@@ -42,7 +42,7 @@ impl CheckedFiles {
 }
 
 /// # Errors
-/// Fails if a file is damaged or missing. The error names the way back.
+/// Fails if a file is damaged or missing. The error says how to recover.
 pub(super) async fn check(config: &Config, data_dir: &DataDir) -> Result<CheckedFiles> {
     let stored = data_dir.identity().and_then(|identity| Ok((identity, data_dir.origin()?)));
     let (identity, origin) = match stored.map_err(Error::from) {
@@ -103,7 +103,7 @@ impl raftlog::RequestHandler for SameLife {
     }
 }
 
-/// Adds the way back to an error that reports damage. Other errors stay as they are.
+/// Adds the recovery steps to an error that reports damage. Other errors stay as they are.
 pub(super) fn explain(error: Error) -> Error {
     use raftlog::Error::{Corrupt, Damaged, Identity, LogLost, StateLost};
     match error {

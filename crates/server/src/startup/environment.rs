@@ -9,7 +9,7 @@ use crate::transport::listener::Network;
 /// What a member runs on. The default is this machine, with its network and disks.
 ///
 /// A test or a simulation replaces these parts and passes the result to [`Server::start_in`](crate::Server::start_in).
-/// The monotonic clock is that of the current tokio runtime.
+/// The monotonic clock comes from the current tokio runtime.
 #[derive(Clone, Debug, Default)]
 pub struct Environment {
     pub(super) host: Host,

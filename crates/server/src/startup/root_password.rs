@@ -25,7 +25,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 pub(super) struct RootPassword {
     pub(super) file: PathBuf,
-    /// Whether this start founds the cluster alone. A restored state may have a forgotten password.
+    /// Whether this start bootstraps the cluster alone. A restored state may have a forgotten password.
     pub(super) is_founding: bool,
 }
 

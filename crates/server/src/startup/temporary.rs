@@ -1,4 +1,4 @@
-//! A member for tests. It has a runtime of its own, because that of a test ends before a dropped member has stopped.
+//! A member for tests. It has a runtime of its own, because a test's runtime ends before a dropped member has stopped.
 
 use std::path::{Path, PathBuf};
 

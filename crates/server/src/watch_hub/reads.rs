@@ -34,7 +34,8 @@ impl Reads {
         let (host, _entered) = (self.host, self.runtime.enter());
         let (is_large, read) = (read.is_large(), Arc::new(Mutex::new(Some(read))));
         let run = move || read.lock().take().map(Read::run);
-        // The allocator keeps the free memory of a thread, so each thread of the pool would keep that of a large read.
+        // The allocator keeps the free memory of a thread, so each thread of the pool would keep the memory of a
+        // large read.
         let own_thread = is_large.then(|| {
             let run = run.clone();
             host.worker("watch-read", async move {

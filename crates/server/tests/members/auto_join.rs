@@ -116,7 +116,7 @@ async fn two_lost_members_of_three_wait_until_the_survivor_is_forced() {
     lose(&mut cluster, "b").await;
     cluster.stop("c").await;
 
-    // The survivor is down for more rounds than a founding would take.
+    // The survivor is down for more rounds than a bootstrap would take.
     let silent = TcpListener::bind(peer_address(&cluster, "c")).await.unwrap();
     let lost = ["a", "b"].map(|name| tokio::spawn(Server::start(flags(&cluster, name, &all))));
     for _ in 0..100 {

@@ -32,8 +32,7 @@ fn diverge(cluster: &Cluster, name: &str) {
     tamper(cluster, name, |backend, tx| {
         let applied = backend.get(backend::Table::Meta, b"applied").unwrap().unwrap();
         let mut record = applied.to_vec();
-        // The last bytes of two rolling hashes: that of the last applied entry and that of the last
-        // comparison.
+        // The last bytes of the rolling hashes of the last applied entry and of the last comparison.
         record[23] ^= 1;
         record[39] ^= 1;
         tx.put(backend::Table::Meta, b"applied", &record);

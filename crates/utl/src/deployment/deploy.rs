@@ -1,4 +1,4 @@
-//! `deploy`: brings the hosts up to a directory of `init`, and restarts the services whose processes are outdated.
+//! `deploy`: applies a cluster directory to the hosts, and restarts the services whose processes are outdated.
 //!
 //! A run keeps no state on the workstation. It compares the directory with the hosts' files and processes, so the same
 //! command finishes an interrupted one.
@@ -104,7 +104,7 @@ fn run(invocation: &Invocation) -> Outcome {
         let is_selected = selected.iter().any(|name| name == host.name());
         match HostPlan::survey(host, index, package.as_ref().filter(|_| is_selected), &cluster_ids) {
             Ok(plan) => {
-                // A host outside the selection also shows that this copy is stale.
+                // A host outside the selection also shows that this copy of the cluster directory is stale.
                 newer.extend(plan.is_stale.then_some(host.name()));
                 plans.extend(is_selected.then_some(plan));
             }
@@ -117,7 +117,7 @@ fn run(invocation: &Invocation) -> Outcome {
     plans.iter().try_for_each(|plan| hazards::check(plan, &census, &path))?;
     trust::check_directory(&directory, &plans)?;
     census.warn_about_refusals(&hosts);
-    // Without a quorum in sight, the certificates or their CA may have expired. All of them may then change at once.
+    // If no member shows a quorum, the certificates or their CA may have expired. All of them may then change at once.
     if census.has_quorum() {
         trust::check_rollout(&hosts, &plans)?;
     }
@@ -135,7 +135,7 @@ fn run(invocation: &Invocation) -> Outcome {
     }
     secrets::expect_new_password(&plans, &census, &path)?;
     secrets::check_backup_keys(&plans, parsed, &path)?;
-    // Scripts roll back without a terminal, and without a flag.
+    // Only a user at a terminal must confirm a downgrade. A script can roll back without a flag.
     if plans.iter().any(HostPlan::is_downgrade) && std::io::stdin().is_terminal() {
         confirm(parsed, "yes", "The package is older than the installed one.", "Downgrade?")?;
     }
@@ -158,7 +158,8 @@ fn run(invocation: &Invocation) -> Outcome {
     Ok(())
 }
 
-/// Asks before moved members may start empty. They may have their files already, from a deploy that found a backup.
+/// Asks for confirmation before moved members may start empty. They may have their files already, from a deploy
+/// that found a backup.
 fn confirm_move_without_data(directory: &ClusterDirectory, parsed: &Parsed) -> Outcome {
     let moved = "members have moved, and no reachable host has data";
     let undo = "If the old hosts have the data, undo the runs of init one by one. Then deploy after each member that you move.";

@@ -46,7 +46,7 @@ pub(super) fn connect(
         match Host::connect(&member.name, &member.address, &mut password) {
             Ok(host) => {
                 let host = ClusterHost::new(host, member.clone(), excuse(&member.name).is_some());
-                // The queries to the members need root's files.
+                // The queries to the members need the root user's client certificate.
                 host.attempt(|host| {
                     host.lock().and_then(|()| host.upload_directory("root", &directory.root_files))
                 })?;
@@ -66,7 +66,7 @@ pub(super) fn report(line: impl AsRef<str>) {
     out_line(go::printable_lines(ctl::secrets::redact(line.as_ref()).as_bytes())).unwrap_or(());
 }
 
-/// States a consequence and asks the user, unless this is a dry run or the flag agrees in advance.
+/// States a consequence and asks for confirmation, unless this is a dry run or the flag agrees in advance.
 pub(super) fn confirm(parsed: &Parsed, flag: &str, consequence: &str, question: &str) -> Outcome {
     report(consequence);
     if parsed.on(flag) || parsed.on("dry-run") {

@@ -118,7 +118,7 @@ fn apply(request: &InitRequest) -> Outcome<DirectoryUpdate> {
     let holders = update.plan.members.keys().chain(update.clients.keys()).map(String::as_str);
     let directories = holders.chain([AUTHORITIES, CLUSTER_FILES, ""]).map(|name| directory.join(name));
     update.warnings.extend(secrets::protect(directories));
-    // A cluster may have no credentials, and a file system no links.
+    // A cluster may have no credentials, and a file system may not support hard links.
     update.plan.members.keys().for_each(|name| drop(link_credentials(directory, name)));
     Ok(update)
 }

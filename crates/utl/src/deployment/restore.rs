@@ -1,11 +1,13 @@
 //! `restore`: replaces the data of a cluster from `init` with a point of its backup, through a restore request.
 //!
 //! ```text
-//! choose the point ─► ask ─► record it on all hosts ─► each host: add the request and restart ─► wait ─► remove the request
+//! choose the point ─► confirm ─► record it on all hosts ─► each host: add the request and restart ─► wait ─►
+//! remove the request
 //! ```
 //!
-//! The members make the request safe: they keep their data until all of them have it, and run each number once. The record
-//! makes the command repeatable, because it fixes the point and the number before the first member stops.
+//! The members make the request safe: they keep their data until all of them have the request, and run each number
+//! once. The record makes the command repeatable, because it fixes the point and the number before the first member
+//! stops.
 
 mod point;
 mod record;

@@ -1,4 +1,4 @@
-//! Refuses a key that restricts access, but stands where it has no effect.
+//! Refuses a key that restricts access, but is in a place where it has no effect.
 //!
 //! Other unknown keys are only logged. Without one of these, the member would serve callers that its operator has meant to
 //! keep out. The names of the flags suggest the wrong places: the top level, or `peer-` inside the peers' section.

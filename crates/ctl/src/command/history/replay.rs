@@ -10,7 +10,7 @@ use super::Session;
 /// How often to ask a server whether it has sent all events.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
 
-/// A watch without events for this long has got those of the past. etcd before 3.4.25 and 3.5.8 reports the
+/// A watch without events for this long has received all past events. etcd before 3.4.25 and 3.5.8 reports the
 /// progress of a watch before it has sent the events of the past, for which it needs 100 ms.
 const CATCH_UP_TIME: Duration = Duration::from_millis(300);
 

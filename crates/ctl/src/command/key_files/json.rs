@@ -1,4 +1,4 @@
-//! The JSON of `export`, and that of `etcdctl get -w json`. Both are read as a stream.
+//! The JSON of `export`, and the JSON of `etcdctl get -w json`. Both are read as a stream.
 //!
 //! ```json
 //! {"prefix": "/app/", "revision": 7, "keys": [

@@ -25,7 +25,7 @@ struct Utf16Reader<R> {
 }
 
 impl<R: BufRead> Read for Utf16Reader<R> {
-    /// Returns one character. The buffer is that of a `BufReader`, so the character fits.
+    /// Returns one character. The buffer belongs to a `BufReader`, so the character fits.
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         if self.input.fill_buf()?.is_empty() {
             return Ok(0);

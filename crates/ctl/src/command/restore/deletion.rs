@@ -31,7 +31,7 @@ pub(super) struct Deletion {
     pub(super) revision: i64,
     /// Each key with the last revision in the scope that has deleted it.
     pub(super) keys: BTreeMap<Vec<u8>, i64>,
-    /// Those of the keys that a later revision has deleted again.
+    /// The deleted keys that a later revision has deleted again.
     pub(super) deleted_again: BTreeSet<Vec<u8>>,
     /// The keys that other revisions have deleted, each with the last such revision.
     pub(super) others: BTreeMap<Vec<u8>, i64>,

@@ -1,11 +1,12 @@
-//! `--auto-join`: a member without data founds its cluster, joins it, or replaces its lost self.
+//! `--auto-join`: a member without data bootstraps its cluster, joins it, or replaces the member whose data it has
+//! lost.
 //!
 //! The member first draws a random id and [stores](JoiningFile) it. Then it asks the listed members in rounds:
 //!
 //! ```text
 //! a cluster has this id ─────────► stores its identity, and starts
 //! a cluster lacks this id ───────► asks the leader to add it, in place of the member that has its URLs
-//! all listed members are empty ──► reports their ids as its view; the first member founds if all views are equal
+//! all listed members are empty ──► reports their ids as its view; the first member bootstraps if all views are equal
 //! anything else ─────────────────► waits
 //! ```
 //!
@@ -22,20 +23,21 @@
 //! **Joining is two ordinary changes of the membership**, which need a quorum without the empty member. The
 //! [leader's part](crate::cluster::membership::joining) explains why late and repeated requests do no harm.
 //!
-//! **There is one founding.** Only the member with the first name founds, and the others follow when they find their
-//! ids in its cluster. It needs the same view from every listed member: a majority would let two lost disks found an
-//! empty cluster. A view is a hash of the token and of the ids of all listed directories. A member reports it after a
-//! round that found no cluster, and its rounds do not overlap. So equal views show, however late they arrive, that each
-//! of these directories was still empty after all of them existed. By then every earlier directory at these URLs was
-//! gone, and no listed member was left from which one of them could learn of an earlier cluster. Members with
-//! different lists have different views, so they wait until a rolling update has reached all of them.
+//! **There is one bootstrap.** Only the member with the first name bootstraps, and the others follow when they find
+//! their ids in its cluster. It needs the same view from every listed member: a majority would let two lost disks
+//! bootstrap an empty cluster. A view is a hash of the token and of the ids of all listed directories. A member
+//! reports it after a round that found no cluster, and its rounds do not overlap. So equal views show, however late
+//! they arrive, that each of these directories was still empty after all of them existed. By then every earlier
+//! directory at these URLs was gone, and no listed member was left from which one of them could learn of an earlier
+//! cluster. Members with different lists have different views, so they wait until a rolling update has reached all
+//! of them.
 //!
 //! **The limit:** all listed members may have lost their disks while unlisted ones survive, as when a sole founder's
 //! cluster has grown. The survivors keep calling the lost members. So a member asks its callers, too, and never
-//! founds once it has seen an unlisted member. It reports no view until it has had no call for [`QUIET_TIMEOUTS`]
-//! election timeouts. Only this rests on time. If no survivor reaches the members meanwhile, they found a second
-//! cluster. It has another cluster id, so the two never mix. A complete list or `--initial-cluster-state=existing`
-//! excludes this case.
+//! bootstraps once it has seen an unlisted member. It reports no view until it has had no call for
+//! [`QUIET_TIMEOUTS`] election timeouts. Only this rests on time. If no survivor reaches the members meanwhile,
+//! they bootstrap a second cluster. It has another cluster id, so the two never mix. A complete list or
+//! `--initial-cluster-state=existing` excludes this case.
 
 mod joining_file;
 

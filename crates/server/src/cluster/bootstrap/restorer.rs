@@ -12,7 +12,7 @@
 //! the first member imports the backup. The others get the state from their leader.
 //!
 //! **A request runs once.** The id of the new cluster contains the number of the request, and later restores keep the
-//! highest number. Every data directory has the cluster id, also that of a member that joins later. So have the names
+//! highest number. Every data directory has the cluster id, also if its member joins later. The id is also in the names
 //! of the backup's objects, which outlast the disks. A request is done if either has its number or a higher one.
 //!
 //! **A request replaces only older data.** The cluster id of a `snapshot restore` has no number. So such data records the

@@ -56,7 +56,7 @@ pub(crate) struct JoinHandler {
     token: String,
     /// Whether every caller of the peer port has shown a certificate.
     verifies_peers: bool,
-    /// The ids of the members that have founded a restored cluster with this one. They need no `member add`.
+    /// The ids of the members that have bootstrapped a restored cluster with this one. They need no `member add`.
     invited: Vec<u64>,
 }
 

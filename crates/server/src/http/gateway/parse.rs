@@ -346,7 +346,7 @@ mod tests {
         }
     }
 
-    /// The error texts are those of etcd 3.7.
+    /// The error texts are the same as in etcd 3.7.
     #[test]
     fn invalid_values_are_refused_with_position_and_field() {
         for (json, why) in [

@@ -136,7 +136,8 @@ pub(crate) fn decide(facts: &Facts, last: &Decision) -> Decision {
     let wanted = workspace.saturating_add(facts.reserve_max.max(workspace / HELD_PER_GROWTH));
     let lacking = facts.lacking(wanted, facts.reserve_max);
 
-    // A member that catches up has no say in its growth. After a calm check, only another program can have filled the disk.
+    // A member that catches up cannot throttle its writes. If the last check found ample free space, only another
+    // program can have filled the disk.
     let has_grown_short = lacking > 0 && facts.follows() && !last.is_calm;
     let base = last.base.filter(|_| has_grown_short).map_or(facts.live, |base| base.min(facts.live));
     let in_use = if facts.is_rewriting { (rewritten + margin / 2).saturating_sub(reserve) } else { 0 };

@@ -20,7 +20,7 @@ use crate::services::{GrpcServer, decode, encode};
 
 /// The time that a sample covers.
 const INTERVAL: Duration = Duration::from_secs(10);
-/// How many samples are kept: those of an hour.
+/// How many samples are kept: enough for an hour.
 const SAMPLES_MAX: usize = 360;
 /// How long another member may take to tell its version.
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(1);

@@ -61,7 +61,8 @@ async fn read(
     }
 }
 
-/// Reads all pages and keeps the largest children. The memory follows their number, not that of all children.
+/// Reads all pages and keeps the largest children. The memory grows with the limit, not with the number of all
+/// children.
 async fn largest(server: &GrpcServer, caller: &Caller, request: &UsageRequest) -> Result<SpacePage, Failure> {
     let mut all = SpacePage::default();
     loop {

@@ -22,7 +22,7 @@ use crate::services::{GrpcServer, decode, encode};
 const ENTRIES: usize = 100;
 /// The maximum number of entries in a response.
 const ENTRIES_MAX: usize = 10_000;
-/// With more watchers, those of a prefix are estimated from this many.
+/// With more watchers, the watchers of a prefix are estimated from a sample of this size.
 const WATCHERS_MAX: usize = 10_000;
 /// Each member contributes at least this many entries to a sum, so that a key with moderate rates on all is not missed.
 const SUMMED_MIN: i64 = 1000;
@@ -217,7 +217,7 @@ impl<'a> HeatTable<'a> {
         self.update(name, is_key, |entry| entry.watchers += times);
     }
 
-    /// Updates the entry of a key or range, that of the prefix in which it is summed up, and the total.
+    /// Updates the entry of a key or range, the entry of the prefix in which it is summed up, and the total.
     fn update(&mut self, name: &'a [u8], is_key: bool, change: impl Fn(&mut HeatRow)) {
         let TopRequest { prefix, separator, depth, .. } = self.request;
         if !name.starts_with(prefix) {

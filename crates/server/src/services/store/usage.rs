@@ -84,7 +84,7 @@ fn page(children: impl IntoIterator<Item = Child>, limit: usize) -> (Vec<Usage>,
     (page, Bytes::new())
 }
 
-/// The largest children, largest first. The memory follows their number, not that of all children.
+/// The largest children, largest first. The memory grows with `limit`, not with the number of all children.
 fn largest(children: impl Iterator<Item = Child>, limit: usize) -> Vec<Child> {
     let mut largest: Vec<Child> = Vec::new();
     let keep = |largest: &mut Vec<Child>| {

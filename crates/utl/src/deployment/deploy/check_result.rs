@@ -1,7 +1,7 @@
 //! Runs `check cluster` until its reports tell which problems the cluster has.
 //!
-//! One report may have too much or too little. A restart causes findings that pass. Under load, a report lacks the members
-//! that respond late, and the handshakes that take long.
+//! A single report may be wrong in both directions. A restart causes transient findings. Under load, a report omits
+//! the members that respond late, and the handshakes that take long.
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -30,7 +30,7 @@ struct CheckReport {
     problems: Vec<Problem>,
     /// The members that have not responded.
     unchecked: Vec<String>,
-    /// Whether it may lack a failed handshake.
+    /// Whether the report took so long that it may omit a failed handshake.
     is_slow: bool,
 }
 
@@ -48,8 +48,8 @@ impl CheckReport {
 }
 
 impl CheckResult {
-    /// The members that run should respond, and so should the `changed` one. The `known` problems are from the last check.
-    /// A slow report suffices unless the run `changes_tls`.
+    /// Checks the cluster. The ready members and the `changed` member should respond. The `known` problems are from
+    /// the last check. A slow report suffices unless the run `changes_tls`.
     pub(super) fn take(
         hosts: &[ClusterHost],
         census: &Census,
@@ -72,8 +72,9 @@ impl CheckResult {
         })
     }
 
-    /// A fast and complete report decides, unless it is the first with one of its problems. Without such a report, a problem
-    /// counts if two reports have it, or if no later report has checked its members.
+    /// Combines several reports. A fast and complete report decides, unless it has a problem that no earlier report
+    /// had. Without such a report, a problem counts if two reports have it, or if no later report has checked its
+    /// members.
     fn combine(
         expected: &[&str],
         known: Vec<Problem>,

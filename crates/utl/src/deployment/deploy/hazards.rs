@@ -15,7 +15,7 @@ pub(super) fn check(plan: &HostPlan<'_>, census: &Census, directory: &str) -> Ou
             "{FORCE} would split the cluster at the next start. Remove it; recovery.md shows its use"
         )));
     }
-    // Only a file that was edited on the host can still have a request.
+    // Only a file that was edited on the host can still have a restore request.
     if let Some(request) = wanted.get(REQUEST).filter(|request| !is_used(request, census)) {
         return Err(host.failure(&format!(
             "{ETC}/{} has the restore request {request}, which a restart may carry out. To withdraw it, run \
@@ -23,7 +23,7 @@ pub(super) fn check(plan: &HostPlan<'_>, census: &Census, directory: &str) -> Ou
             MEMBER.file
         )));
     }
-    // With a quorum of others, the member replaces itself and gets their data.
+    // If the other members have a quorum, the member replaces itself and gets their data.
     if let Some(old) = installed.get(DATA_DIR).filter(|old| Some(*old) != wanted.get(DATA_DIR))
         && !plan.is_first
         && !(census.has_quorum() && census.can_spare(plan.index, 0))

@@ -13,7 +13,7 @@ use crate::deployment::init::{INSTALL, MemberDirectory, env_file, is_backup_vari
 #[derive(Debug)]
 pub(super) struct HostPlan<'a> {
     pub(super) host: &'a ClusterHost,
-    /// The host's place in a census.
+    /// The host's index in the members of a census.
     pub(super) index: usize,
     /// Whether the host has never run this member.
     pub(super) is_first: bool,
@@ -35,9 +35,9 @@ pub(super) struct ServicePlan {
     /// The variables in the host's file.
     pub(super) installed: Variables,
     is_started: bool,
-    /// Whether the copy makes its process outdated.
+    /// Whether copying the files makes the service's process outdated.
     is_outdated_by_copy: bool,
-    /// Why its process must restart.
+    /// Why the service's process must restart.
     reasons: Vec<String>,
 }
 
@@ -64,7 +64,8 @@ pub(super) fn report_all(plans: &[HostPlan<'_>]) {
 }
 
 impl<'a> HostPlan<'a> {
-    /// Uploads the member's files to a private directory, and changes nothing else. A new host may have data of `cluster_ids`.
+    /// Uploads the member's files to a private directory, and changes nothing else. A new host may already have
+    /// data, if that data belongs to one of `cluster_ids`.
     pub(super) fn survey(
         host: &'a ClusterHost,
         index: usize,
@@ -146,7 +147,8 @@ impl<'a> HostPlan<'a> {
         }
         install(host, &outdating.collect::<String>(), "--copy")?;
         install_package(true)?;
-        // A process that was current at the survey stays, because the rollout has not checked the quorum for it.
+        // A process that was current at the survey is not restarted, because the rollout has not checked that the
+        // quorum survives its restart.
         if self.member.restarts() { self.member.renew_process(host) } else { Ok(()) }
     }
 }
@@ -174,7 +176,7 @@ impl ServicePlan {
                 reasons.push(reason);
             }
         }
-        // The package's own member gives way.
+        // On a new host, the running process is the package's default member, which the deploy replaces.
         let is_started = process.is_started() && !(is_first && service == MEMBER);
         Ok(Self { target, installed, is_started, is_outdated_by_copy, reasons })
     }
@@ -245,7 +247,8 @@ fn remarks(host: &ClusterHost, checked: &str, member: &ServicePlan) -> Outcome<V
     Ok(lines)
 }
 
-/// Runs `install` after other lines, and returns its stdout. A `noexec` directory cannot run it directly.
+/// Runs `install` after the script lines in `before`, and returns its stdout. A `noexec` directory cannot run it
+/// directly.
 fn install(host: &ClusterHost, before: &str, arguments: &str) -> Outcome<String> {
     let response = host.try_run_long(&format!("{before}sh member/install {arguments}"))?;
     if !response.is_success {
@@ -291,7 +294,7 @@ mod tests {
         [change(name, &Variables::new(), &with(value)), change(name, &with(value), &with("1"))]
     }
 
-    /// Regression: the plan showed tokens, the passwords in URLs, and those of misspelt variables.
+    /// Regression: the plan showed tokens, the passwords in URLs, and the values of misspelt variables.
     #[test]
     fn a_plan_shows_no_secret() {
         for line in [

@@ -1,9 +1,10 @@
 //! Runs `check cluster` before a rollout and after each changed host. A member that serves may still be unable to open a
 //! new connection, or to take a write.
 //!
-//! A new problem stops the rollout. The next run has no record of that, and finds an earlier problem. So it asks where that
-//! problem is: a host that has it may get its changes as a repair. But while a host has it *with* the directory's files, the
-//! healthy hosts get no change that may be the cause.
+//! A new problem stops the rollout. The next run has no record of that stop, and sees the problem as an existing
+//! one. So the judge looks at which host has the problem: that host may get its changes, because they may repair
+//! it. But while a host has the problem *with* the directory's files, the healthy hosts get no change that may be
+//! the cause.
 
 use ctl::failure::{Failure, Outcome};
 use ctl::go;
@@ -69,7 +70,8 @@ impl<'a> Judge<'a> {
         self.plans.iter().any(|plan| plan.host.name() == name)
     }
 
-    /// Fails if a plan may bring its host the problem of a host that has no `pending` changes.
+    /// Fails if this plan may spread a problem from a host that already has the directory's files, and so has no
+    /// `pending` changes.
     pub(super) fn expect_no_spread(
         &self,
         plan: &HostPlan<'_>,
@@ -112,7 +114,7 @@ impl<'a> Judge<'a> {
         self.check(census, Some(name))?;
         let is_caused = |problem: &&Problem| match problem.kind {
             ProblemKind::Alarm(_) => true,
-            // Writes also fill a member.
+            // Client writes also fill a member, so this problem counts only if the plan may have caused it.
             ProblemKind::Full(_) => problem.member == name && may_cause(plan, problem),
             _ => problem.members().iter().any(|member| self.is_selected(member)),
         };

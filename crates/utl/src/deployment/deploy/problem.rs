@@ -1,6 +1,7 @@
 //! The findings of `check cluster` that a change of a host can cause or repair, and which member is at fault.
 //!
-//! The others come from load, from clients, or from the rollout itself, such as elections and differing versions.
+//! The other findings come from load, from clients, or from the rollout itself, such as elections and differing
+//! versions.
 
 use serde_json::Value;
 

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 
 use crate::deployment::hosts::{BACKUP, ETC, Process, REQUEST, Service};
 
-/// A member that is ready has no use for these variables.
+/// A member reads these variables only before it is ready, so a change needs no restart afterwards.
 const READ_BEFORE_READY: [&str; 2] = ["ETCD_INITIAL_CLUSTER", REQUEST];
 /// A process that has such a variable got it from its settings, and not from systemd.
 const PREFIXES: [&str; 6] = ["ETCD_", "ETCDCTL_", "BACKUP_", "AWS_", "AZURE_", "GOOGLE_"];
-/// A process reads the files of variables with these ends again when it needs them.
+/// A process reads the files of variables with these suffixes again when it needs them.
 const RELOADED: [&str; 8] = [
     "_CERT_FILE",
     "_KEY_FILE",
@@ -27,7 +27,8 @@ pub(super) type Variables = BTreeMap<String, String>;
 pub(super) struct ServiceTarget {
     pub(super) service: Service,
     pub(super) variables: Variables,
-    /// What drop-ins set. The process does not show whether it has the file's value of such a variable.
+    /// The variables that systemd drop-ins set. For such a variable, the process's environment does not show the
+    /// value in the settings file.
     pub(super) other_settings: String,
 }
 

@@ -1,7 +1,8 @@
 //! Applies the plans of the hosts one at a time, and keeps the quorum where there is one.
 //!
 //! Each step begins with a new census, so a member that fails meanwhile stops further restarts. With a quorum, a member must
-//! serve again before the next host is touched. Without one it cannot, so it must only survive its start.
+//! serve again before the next host is touched. Without a quorum the member cannot serve, so it must only survive
+//! its start.
 
 use std::time::Duration;
 
@@ -32,7 +33,7 @@ pub(super) struct Rollout<'a> {
 }
 
 impl Rollout<'_> {
-    /// Asks or refuses before the first change, if a restart would stop the writes.
+    /// Asks for confirmation or fails before the first change, if a restart would stop the writes.
     pub(super) fn check(&mut self, plans: &[HostPlan<'_>], census: &Census) -> Outcome {
         for plan in plans {
             let others = plans.iter().filter(|other| other.index != plan.index);
@@ -46,7 +47,8 @@ impl Rollout<'_> {
         Ok(())
     }
 
-    /// The inner error says why the plan must wait. `returning` members come back before it.
+    /// The inner error says why the plan must wait. `returning` is the number of members that come back before the
+    /// plan is applied.
     fn permit(
         &mut self,
         plan: &HostPlan<'_>,

@@ -1,4 +1,5 @@
-//! Secrets that a copy alone does not change safely: root's password is stored in the cluster, and the backup needs its keys.
+//! Secrets that cannot be changed safely by copying a file: root's password is stored in the cluster, and the
+//! backup needs its keys.
 
 use backup::Keys;
 use ctl::failure::{Failure, Outcome};
@@ -77,7 +78,7 @@ pub(super) fn check_password(plans: &[HostPlan<'_>], census: &Census, directory:
     Ok(())
 }
 
-/// Asks before the hosts lose a key, unless the backup is readable without it.
+/// Asks for confirmation before the hosts lose a key, unless the backup is readable without it.
 pub(super) fn check_backup_keys(plans: &[HostPlan<'_>], parsed: &Parsed, directory: &str) -> Outcome {
     let mut checked = Vec::new();
     for plan in plans.iter().filter(|plan| !plan.is_first && plan.files.iter().any(|it| it == KEY_FILE)) {

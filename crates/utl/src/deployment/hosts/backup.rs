@@ -64,7 +64,7 @@ pub(crate) fn expect_one_location(hosts: &[&ClusterHost], directory: &str) -> Ou
             backup = BACKUP.settings(host)?;
             backup.extend(BACKUP.process(host)?.environment.remove_entry(WRITTEN));
         }
-        // A member that is down does not show what a drop-in makes of its location.
+        // A member that is down has no process that would show how a drop-in overrides its location.
         if MEMBER.other_settings(host)?.contains(READ) {
             member.remove(READ);
         }

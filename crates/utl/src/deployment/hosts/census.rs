@@ -15,7 +15,7 @@ use super::service::{MEMBER, Process};
 use crate::deployment::init::env_file;
 
 const TOKEN: &str = "ETCD_INITIAL_CLUSTER_TOKEN";
-/// A failed query with one of these texts has reached a member, but its TLS files or its users do not fit root's.
+/// A failed query with one of these texts has reached a member, but the member rejects root's certificate or user.
 const REFUSALS: [&str; 4] = ["tls: ", "permission denied", "user name", "authentication"];
 const REFUSED: &str = "it runs, but refuses the queries of root";
 /// Members that seem to lack a quorum may be in an election.
@@ -30,9 +30,9 @@ pub(crate) struct MemberStatus {
     pub(super) leader: u64,
     pub(crate) is_leader: bool,
     is_learner: bool,
-    /// Its alarms, and the like.
+    /// The errors in the member's status, such as alarms.
     pub(crate) errors: Vec<String>,
-    /// Why a linearizable read through it has failed.
+    /// Why a linearizable read through this member has failed.
     read_error: Option<String>,
 }
 
@@ -41,7 +41,8 @@ pub(crate) struct MemberState {
     pub(crate) process: Process,
     /// The error says why there is no status.
     pub(crate) status: Result<MemberStatus, String>,
-    /// Whether its process is ready, and belongs to this cluster. The package starts a member of its own.
+    /// Whether its process is ready, and belongs to this cluster. The package starts a default member, which does
+    /// not count.
     pub(crate) is_ready: bool,
 }
 

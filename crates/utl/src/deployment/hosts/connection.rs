@@ -21,13 +21,13 @@ use parking_lot::Mutex;
 /// The address of the workstation itself.
 pub(crate) const LOCAL: &str = "localhost";
 const SERVE: &str = include_str!("serve.sh");
-/// Banners and start-up files may print anything before these lines.
+/// The marker lines of the login. Banners and shell start-up files may print anything before them.
 const ROOT: &str = "etcd-rs-utl: root";
 const PASSWORD: &str = "etcd-rs-utl: password";
 const READY: &str = "etcd-rs-utl: ready";
 /// Much shorter than the silence after which [`SERVE`] ends.
 const HEARTBEAT: Duration = Duration::from_secs(5);
-/// A host that is silent for this long hangs.
+/// A host that is silent for this long counts as hung.
 pub(super) const SILENCE: Duration = Duration::from_secs(60);
 const SSH_OPTIONS: [&str; 4] =
     ["-T", "-oConnectTimeout=15", "-oServerAliveInterval=5", "-oServerAliveCountMax=6"];
@@ -37,7 +37,7 @@ const LINES_SHOWN: usize = 4;
 #[derive(Debug)]
 pub(super) struct Connection {
     ssh: Mutex<Child>,
-    /// The heartbeat shares it. Dropping it ends the shell.
+    /// The shell's stdin, which the heartbeat thread shares. Dropping it ends the shell.
     input: Arc<Mutex<UnixStream>>,
     /// The same socket, for the calls that must not wait for the heartbeat.
     input_control: UnixStream,
@@ -54,7 +54,7 @@ pub(crate) struct Response<Output = String> {
 }
 
 impl Connection {
-    /// `password` has the last one that sudo accepted. [`LOCAL`] needs no ssh.
+    /// Connects to a host. `password` holds the last password that sudo accepted. [`LOCAL`] needs no ssh.
     pub(super) fn open(address: &str, password: &mut Option<String>) -> Result<Self, String> {
         let mut connection =
             Self::start(address).map_err(|error| format!("cannot run ssh: {}", go::os_error(&error)))?;
@@ -183,7 +183,7 @@ impl Connection {
 
     /// Ends ssh, and says why the connection has failed.
     fn lost(&self) -> String {
-        // A shared connection outlives ssh. A late response must not pass for that of the next request.
+        // A shared connection outlives ssh. A late response must not be taken for the response to the next request.
         drop(self.input_control.shutdown(Shutdown::Both));
         // ssh may still be printing the reason.
         for _ in 0..50 {

@@ -16,7 +16,7 @@ pub(crate) const ETC: &str = "/etc/etcd-rs";
 const LOCK_WAIT: Duration = Duration::from_secs(120);
 /// The installation of a package waits up to five minutes for its lock, and then for the services.
 const LONG_SCRIPT: Duration = Duration::from_secs(600);
-/// A part of an upload must arrive within those 30 s.
+/// The size of one part of an upload. A part must arrive within the 30 s after which a silent connection ends.
 const PART_BYTES: usize = 1 << 20;
 const LINES_SHOWN: usize = 10;
 
@@ -27,7 +27,7 @@ pub(crate) struct Host {
     connection: Connection,
     /// How long a script may take. A switch has no limit, because it waits for a member to stop.
     limit: Option<Duration>,
-    /// The same for [`try_run_long`](Self::try_run_long).
+    /// How long a script may take in [`try_run_long`](Self::try_run_long).
     long_limit: Option<Duration>,
 }
 

@@ -10,9 +10,9 @@ use crate::deployment::init::env_file;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Service {
     pub(crate) unit: &'static str,
-    /// Its settings in [`ETC`].
+    /// The name of the service's settings file in [`ETC`].
     pub(crate) file: &'static str,
-    /// Its name in a sentence.
+    /// What messages call the service.
     pub(crate) noun: &'static str,
 }
 
@@ -84,7 +84,7 @@ impl Service {
         host.read(&format!("{ETC}/{}", self.file))
     }
 
-    /// The variables that its next start gets.
+    /// The variables that the service gets at its next start.
     pub(crate) fn settings(self, host: &Host) -> Outcome<BTreeMap<String, String>> {
         Ok(env_file::values(&self.settings_text(host)?))
     }

@@ -20,7 +20,7 @@ const PAUSE: Duration = Duration::from_millis(250);
 const ALARM_WAIT: Duration = Duration::from_secs(15);
 const BACKUP_WATCH: Duration = Duration::from_secs(1);
 const LOCATION: &str = "BACKUP_LOCATION";
-/// A member logs these when it cannot go on without the operator.
+/// A member logs these texts when it cannot continue without the operator.
 const NEEDS_RESTORE: &str = "the backup has data";
 const CANNOT_LIST: &str = "cannot list the backup";
 const CANNOT_RESTORE: &str = "cannot restore the backup";
@@ -48,7 +48,7 @@ impl Waits<'_> {
                 result => break result,
             }
             progress.show(None, || format!("waiting for {what}, {} s", start.elapsed().as_secs()));
-            // An expensive attempt must leave the host to the service that it waits for.
+            // A slow attempt gets a longer pause, so that the polls leave the host's CPU to the starting service.
             thread::sleep(tried.elapsed().clamp(PAUSE, 8 * PAUSE));
         };
         progress.hide();
@@ -74,7 +74,7 @@ impl Waits<'_> {
     ) -> Outcome<Result<MemberStatus, String>> {
         let hosts: Vec<&ClusterHost> =
             others.iter().copied().filter(|it| it.name() != host.name()).chain([host]).collect();
-        // A repeated command gives a failed attempt to restore another chance.
+        // Remember the last log lines, so that a restore that failed before this command does not end the wait.
         let last_line = |host: &&ClusterHost| MEMBER.last_line(host, &MEMBER.process(host)?);
         let earlier = hosts.iter().map(last_line).collect::<Outcome<Vec<_>>>()?;
         self.poll(host.name(), || {

@@ -17,7 +17,7 @@ const CLOCK_SKEW: Duration = Duration::hours(1);
 
 #[derive(Debug)]
 pub(super) struct CertificateAuthority {
-    /// The file with its own certificate.
+    /// The file with the CA's own certificate.
     pub(super) file: Vec<u8>,
     pub(super) expiry: OffsetDateTime,
     der: Vec<u8>,

@@ -1,4 +1,4 @@
-//! What `deploy` and `restore` read from a directory of `init`.
+//! What `deploy` and `restore` read from the cluster directory.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -15,9 +15,9 @@ pub(crate) struct ClusterDirectory {
     pub(crate) path: PathBuf,
     /// In the order of their names.
     pub(crate) members: Vec<MemberDirectory>,
-    /// Whether runs of `init` have taken the member from each of the first hosts.
+    /// Whether runs of `init` have removed the members from all of the cluster's original hosts.
     pub(crate) has_moved: bool,
-    /// Whether the moved members still have the backup of the first hosts, so that they wait for a restore.
+    /// Whether the moved members still have the backup of the original hosts, so that they wait for a restore.
     pub(crate) is_guarded: bool,
     /// `ca.crt`, `client.crt` and `client.key` of the administrator.
     pub(crate) root_files: BTreeMap<String, Vec<u8>>,

@@ -22,7 +22,8 @@ pub(super) struct Derivation {
     pub(super) variables: BTreeMap<String, Checksums>,
     /// The cluster's other files, and root's secrets.
     pub(super) files: Checksums,
-    /// The edits that were a member's own, as `MEMBER NAME CHECKSUM`. They stay so when the other members leave.
+    /// The edits that only one member had, as `MEMBER NAME CHECKSUM`. They remain that member's own edits when the
+    /// other members leave.
     pub(super) overrides: BTreeSet<String>,
 }
 

@@ -28,7 +28,7 @@ pub(crate) struct Assignment<'a> {
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct MergedFile {
     pub(super) text: String,
-    /// The variables that have not followed, because the user has changed or removed them.
+    /// The variables that did not get their new derived value, because the user has changed or removed them.
     pub(super) conflicts: Vec<String>,
 }
 

@@ -22,10 +22,11 @@ pub(super) struct ClusterPlan {
     pub(super) token: String,
     /// Each member, with the address in its URLs.
     pub(super) members: BTreeMap<String, HostAddress>,
-    /// The first hosts that have had a member ever since. `None` until the members or the backup change.
+    /// The cluster's original hosts that have had a member without interruption. `None` until the members or the
+    /// backup change.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) kept_hosts: Option<Vec<HostAddress>>,
-    /// Whether there are kept hosts, and [`Self::guards`] has covered every change since they were first recorded.
+    /// Whether `kept_hosts` is set, and [`Self::guards`] was true for every change since it was first set.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_guarded: bool,
     pub(super) backup: Option<String>,
@@ -36,14 +37,15 @@ pub(super) struct ClusterPlan {
 }
 
 impl ClusterPlan {
-    /// Whether the members of `next` wait for a restore if none has data: they see this plan's backup, or miss its share.
+    /// Whether the members of `next` wait for a restore if none has data: they see this plan's backup, or notice
+    /// that its network mount is missing.
     pub(super) fn guards(&self, next: &Self) -> bool {
         self.backup.is_some()
             && self.backup == next.backup
             && (self.is_marked || self.backup_directory().is_none())
     }
 
-    /// Records which of the first hosts are among the `addresses` of this plan's members. A guarded move counts too,
+    /// Records which of the original hosts are among the `addresses` of this plan's members. A guarded move counts too,
     /// because a later run may replace the backup.
     pub(super) fn record_moves_since(&mut self, old: &Self, addresses: &[&HostAddress]) {
         let is_changed = (&old.members, &old.backup) != (&self.members, &self.backup);

@@ -1,7 +1,8 @@
-//! Tells a backup directory from the empty mount point of a share that is not mounted.
+//! Distinguishes a backup directory on a network mount from an empty mount point.
 //!
-//! The share gets the subdirectory [`MARK`], which listings of a backup skip. The members' location leads through it, as in
-//! `/mnt/backup/.mounted/..`. Without the share, that path does not exist, so a member of any release finds its backup
+//! The mounted directory gets the subdirectory [`MARK`], which listings of a backup skip. The members' location
+//! leads through it, as in
+//! `/mnt/backup/.mounted/..`. Without the mount, that path does not exist, so a member of any release finds its backup
 //! unreachable instead of empty. `init` marks a location that is new or has a backup. If it cannot, the script `install` does.
 
 use std::fs::{self, Permissions};
@@ -41,7 +42,7 @@ pub(super) fn has_backup(directory: &Path) -> bool {
 pub(super) fn mark(directory: &Path) -> io::Result<()> {
     let mark = directory.join(MARK);
     fs::create_dir(&mark)?;
-    // The members run as another user. Some shares have no permissions.
+    // The members run as another user. Some network file systems have no permissions.
     drop(fs::set_permissions(&mark, Permissions::from_mode(0o755)));
     durable::sync_name(&mark)
 }

@@ -171,7 +171,7 @@ impl DirectoryUpdate {
                 (found, _) if found == wanted => {}
                 (Some(found), _) if Some(&found) != base.as_ref() => {
                     self.after.add_override(name, file, &found);
-                    // A client that has always trusted other CAs is no news.
+                    // A client that has always trusted other CAs needs no warning.
                     if wanted != base
                         && wanted.is_some()
                         && (base.is_some() || !self.clients.contains_key(name))

@@ -48,7 +48,7 @@ struct Holder<'a> {
     name: &'a str,
     text: String,
     found: Checksums,
-    /// What the last run gave it.
+    /// What the last run gave to this member.
     given: Checksums,
 }
 
@@ -145,7 +145,8 @@ impl DirectoryUpdate {
                 checksum_in(&it.found, variable) == edit && checksum_in(&it.given, variable) != edit
             };
             let text = written.iter().rfind(|it| it.name == variable).map(|it| it.text);
-            // No other member shows which edits of a sole member are about itself. The backup always has one host.
+            // With a sole member, no comparison shows which edits concern only that member. The backup always runs
+            // on a single host.
             let is_own = holders.len() == 1
                 && file.source == MEMBER_SETTINGS.source
                 && (variable.ends_with("_URLS") || text.is_some_and(|it| self.plan.mentions(first.name, it)));

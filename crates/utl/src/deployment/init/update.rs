@@ -1,4 +1,4 @@
-//! Works out the changes that bring a directory up to a request.
+//! Computes the changes that apply a request to a cluster directory.
 //!
 //! ```text
 //! cluster.env     the variables of all members; with a backup also backup.env
@@ -103,7 +103,7 @@ impl DirectoryUpdate {
             is_marked: false,
             kubernetes,
         };
-        // The mark counts also while this workstation does not mount the share.
+        // The mark counts also while this workstation does not have the network mount.
         plan.is_marked = old.as_ref().is_some_and(|old| old.is_marked && old.backup == plan.backup)
             || plan.backup_directory().is_some_and(|it| share::is_marked(it) || share::has_backup(it));
         if let Some(old) = &old {
@@ -238,7 +238,7 @@ impl DirectoryUpdate {
         self.install_script(&format!("{name}/install"))
     }
 
-    /// Creates the script, or replaces that of an earlier release unless the user has edited it.
+    /// Creates the script, or replaces an earlier release's script unless the user has edited it.
     fn install_script(&mut self, name: &str) -> Outcome {
         let stored = self.changes.read_text(name)?.map(|script| script.trim_end().to_owned() + "\n");
         let is_released =
@@ -311,7 +311,8 @@ impl DirectoryUpdate {
         let (bundle_name, ca_name) =
             (format!("{directory}/{ca_stem}.crt"), format!("{AUTHORITIES}/{ca_stem}.crt"));
         if let Some(stored) = read_certificate(&self.changes, &name)? {
-            // An interrupted renewal leaves a new key with the old certificate. A missing key is with its client.
+            // An interrupted renewal leaves a new key with the old certificate. A key may be missing because the
+            // user has moved it to its client.
             let key = self.changes.read(&key_name)?.and_then(|file| certificate::parse_key(&file).ok());
             if !self.renews && stored.holder == *holder && key.is_none_or(|key| stored.belongs_to(&key)) {
                 return Ok(());
@@ -360,7 +361,7 @@ impl DirectoryUpdate {
         Ok(())
     }
 
-    /// Lets a file follow a change of what it is derived from, except where the user has edited it. Returns its text.
+    /// Updates a file after a change of its source, except where the user has edited it. Returns its text.
     pub(super) fn merge(&mut self, name: &str, current: &str, old: &Checksums, new: &str) -> String {
         let merged = env_file::merge(current, old, new);
         for variable in merged.conflicts {

@@ -74,7 +74,8 @@ impl Choice {
         })
     }
 
-    /// Replays the point on the first host, whose member will restore it. `last_number` is that of the last record.
+    /// Replays the point on the first host, whose member will restore it. `last_number` is the request number in
+    /// the last record.
     pub(super) fn verify(
         &self,
         hosts: &[ClusterHost],
@@ -120,7 +121,7 @@ impl Choice {
         let text = format!("revision {} of {}", point.revision, times::format(point.time));
         report(format!("The backup has {text}. Keys at that point: {}", exported["keys"]));
 
-        // A clone gives up its own data on purpose.
+        // A restore from another cluster's backup discards this cluster's data on purpose.
         if self.revision.is_none() && source.is_none() {
             let gap = gap(&point, ends, time, self.chain.is_some(), newest_data(hosts, census)?);
             if let Some(gap) = gap {
@@ -256,7 +257,7 @@ fn newest_data(hosts: &[ClusterHost], census: &Census) -> Outcome<NewestData> {
     Ok(newest)
 }
 
-/// A member that waits for a quorum tells nothing, and locks its data.
+/// A member that waits for a quorum answers no query, and keeps its data directory locked.
 fn stored_data(host: &ClusterHost) -> Outcome<NewestData> {
     let _shown = ElapsedTime::show("reading a member's data");
     let response = host.try_run_job(&format!(

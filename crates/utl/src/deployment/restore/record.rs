@@ -7,7 +7,7 @@ use crate::deployment::hosts::{Census, ClusterHost, ETC, Host, MEMBER, REQUEST, 
 use crate::deployment::init::env_file;
 
 const RECORD_FILE: &str = ".restore";
-/// The line above the request. Without both, the settings are those that `install` has recorded.
+/// The comment above the request. Once both are removed, the settings again equal what `install` has recorded.
 const COMMENT: &str = "\n# `etcd-rs-utl restore` removes this request when it ends, or with --cancel.\n";
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -33,7 +33,7 @@ impl RestoreRecord {
         record.map_err(|error| host.failure(&format!("{path}: {error}")))
     }
 
-    /// A run may have been interrupted between two hosts, so the host that is furthest decides.
+    /// A run may have been interrupted between two hosts, so the most advanced record counts.
     pub(super) fn newest(hosts: &[ClusterHost]) -> Outcome<Option<Self>> {
         let records = hosts.iter().map(Self::read).collect::<Outcome<Vec<_>>>()?;
         Ok(records

@@ -180,7 +180,7 @@ async fn write_snapshot(
 }
 
 /// Fails if the revision went back before the newest point. The backup may have saved an empty member, which has neither
-/// the keys nor the users. A cluster that a request has founded began empty on purpose.
+/// the keys nor the users. A cluster that a request has bootstrapped began empty on purpose.
 #[cfg(feature = "program")]
 async fn check_newest(plan: &RestorePlan, newest: Point) -> backup::Result<()> {
     if request_number(newest.chain.cluster) > 0 {

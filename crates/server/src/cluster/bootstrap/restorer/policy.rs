@@ -111,7 +111,7 @@ pub(crate) enum RestoreAction<'a> {
     /// Compares the member's data with the backup. The first member also exports the requested point as a trial.
     CheckBackup,
     Wait(RestoreObstacle<'a>),
-    /// Tells the others that this member is ready. The name is that of a member which is not.
+    /// Tells the others that this member is ready. The text names a member that is not ready yet.
     Offer(Beginning, Option<&'a str>),
     MoveAside,
     Begin(Beginning),

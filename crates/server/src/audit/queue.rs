@@ -57,7 +57,7 @@ impl Extent {
 #[derive(Debug)]
 pub(super) enum Content {
     Lines(Vec<u8>),
-    /// Its lines would take ten times the memory, so the writer makes them.
+    /// A large delete. Its lines would take ten times the memory, so the writer creates them.
     Deletes(BulkDelete, Box<Cause>),
     Gap(Loss),
 }

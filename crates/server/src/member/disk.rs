@@ -160,7 +160,7 @@ impl Disk {
         DiskCheck { decision: policy::decide(&facts, &last.decision), facts, ended: 0 }
     }
 
-    /// Makes a check the last one.
+    /// Stores a check as the most recent check.
     pub(crate) fn record(&self, check: &DiskCheck) {
         let (was_scarce, free) = (self.is_scarce(), check.free());
         self.last.send_replace(Arc::new(check.clone()));

@@ -40,7 +40,7 @@ pub(crate) struct Caller {
     certificate_user: Option<Arc<str>>,
     /// The host of the client, if it has connected over TCP.
     pub(super) address: Option<IpAddr>,
-    /// The same with its port.
+    /// The client's address with its port.
     pub(super) remote: Option<SocketAddr>,
     /// The connection whose turns the call takes.
     pub(super) connection: ConnectionId,

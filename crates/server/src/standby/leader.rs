@@ -43,7 +43,8 @@ impl Standby {
         let (mut leadership, mut applied) = (self.node.leadership(), self.node.applied());
         while let Ok(term) = leadership.wait_for(|now| now.is_leader).await.map(|now| now.term) {
             let work = async {
-                // Then this member has all revisions that its predecessors have committed.
+                // Once it has applied an entry of its own term, this member has all revisions that its predecessors
+                // have committed.
                 drop(applied.wait_for(|_| self.member.applied.term() == term).await);
                 tokio::join!(
                     self.repeat(generation, RETRY, |member| self.follow_or_bridge(member, term)),

@@ -41,7 +41,7 @@ impl Capacity {
 
 /// The number of open file descriptors, if `/proc` has it.
 pub(crate) fn open_files() -> Option<usize> {
-    // One of them is open for reading this directory.
+    // One of the descriptors is open only for reading this directory.
     Some(std::fs::read_dir("/proc/self/fd").ok()?.count().saturating_sub(1))
 }
 

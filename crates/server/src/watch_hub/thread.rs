@@ -25,7 +25,7 @@ const WAVE_STREAMS: usize = 32;
 const WAVE_PER_STREAM: Duration = Duration::from_micros(100);
 /// The maximum delay. Lowering it has the same cost as lowering [`WAVE_PER_STREAM`].
 const WAVE_MAX: Duration = Duration::from_millis(20);
-/// The reason for which a new watch is refused, too.
+/// The cancel reason of a watch that has lost its permission. A new watch is refused with the same text.
 const DENIED: &str = "rpc error: code = PermissionDenied desc = etcdserver: permission denied";
 
 /// The state of the thread.

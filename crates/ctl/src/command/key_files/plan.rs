@@ -187,7 +187,7 @@ fn editor_mark(old: Option<&[u8]>, new: &[u8]) -> Option<&'static str> {
     } else if gains(|value| std::str::from_utf8(value).is_ok_and(|text| text.contains("\r\n"))) {
         Some("CRLF line endings")
     } else {
-        // A new document of several lines usually ends with one.
+        // A new document of several lines usually ends with a line break.
         let is_unusual = old.is_some() || !new.trim_ascii_end().contains(&b'\n');
         (is_unusual && gains(|value| value.ends_with(b"\n"))).then_some("a final newline")
     }

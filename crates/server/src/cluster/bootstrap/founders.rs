@@ -33,15 +33,15 @@ const PAUSE: Duration = Duration::from_millis(100);
 enum FounderResponse {
     /// No response, with the last error; it may not be running yet.
     Silence(String),
-    /// It already knows this member.
+    /// The other member already knows this member.
     Known,
-    /// It belongs to the same cluster, from which this member was removed.
+    /// The other member belongs to the same cluster, from which this member was removed.
     Removed,
-    /// It belongs to the same cluster, and does not know this member yet.
+    /// The other member belongs to the same cluster, and does not know this member yet.
     New,
-    /// It belongs to another cluster.
+    /// The other member belongs to another cluster.
     Elsewhere(ClusterId),
-    /// It runs etcd, in this cluster.
+    /// The other member runs etcd, in this cluster.
     Etcd(ClusterId),
 }
 

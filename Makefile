@@ -126,12 +126,12 @@ check-macos: prepare ## Check the types of the libraries and programs for macOS,
 check-oldest-rust: prepare ## Check the libraries and programs with the oldest supported Rust.
 	scripts/check-oldest-rust
 
-# The tests have linked the programs in the folder `shipped`.
+# The tests have linked the programs in the folder `named`.
 record-release: ## Record the peer protocol, flags, metrics and data directories of this commit in released/.
 	@git diff --quiet HEAD || { echo "Commit your changes first." >&2; exit 1; }
 	RECORD_RELEASE=1 $(MAKE) test ONLY=released::
 	$(DEBUG)/etcd-rs-xtask record-peers .
-	scripts/record-data $(DEBUG)/shipped/etcd-rs "released/data/$$(git rev-parse --short=7 HEAD).tar.gz" \
+	scripts/record-data $(DEBUG)/named/etcd-rs "released/data/$$(git rev-parse --short=7 HEAD).tar.gz" \
 		$(DEBUG)/examples/library_data
 
 doc: prepare ## Build the documentation, warnings denied, into target/doc.

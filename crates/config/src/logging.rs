@@ -352,7 +352,7 @@ mod tests {
         else {
             panic!("{log}")
         };
-        assert!(place.starts_with("config/logging.rs:"), "{log}");
+        assert!(place.starts_with("logging.rs:"), "{log}");
         assert_eq!(*fields, r#"{"took-ms":5,"member-id":"8e"}"#);
     }
 

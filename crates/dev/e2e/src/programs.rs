@@ -68,7 +68,7 @@ fn given_directory() -> Option<PathBuf> {
 
 /// Returns a subdirectory in which all programs are links to `etcd-rs`.
 fn link_as_shipped(built: &Path) -> PathBuf {
-    let directory = built.join("shipped");
+    let directory = built.join("named");
     fs::create_dir_all(&directory).unwrap_or_else(|error| panic!("{}: {error}", directory.display()));
     for name in ["etcd-rs", "etcd-rs-ctl", "etcd-rs-utl"] {
         // Another test process may have created the link.

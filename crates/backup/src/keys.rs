@@ -3,8 +3,8 @@
 use std::fmt;
 use std::path::{Path, PathBuf};
 
-use ring::digest::{SHA256, digest};
-use ring::rand::{SystemRandom, generate};
+use aws_lc_rs::digest::{SHA256, digest};
+use aws_lc_rs::rand::{SystemRandom, generate};
 
 use crate::{Error, Result};
 

@@ -6,13 +6,13 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
+use aws_lc_rs::digest::{Context, SHA256};
 use backend::{Backend as _, DiskBackend, Table};
 use boltdb::Reader;
 use changes::{Contents, HistoryHash, Observation, Position, Record, RecordError, UsersVersion};
 use lease::{Checkpoint, Lessor};
 use mvcc::{Compaction, RangeOptions};
 use prost::Message as _;
-use ring::digest::{Context, SHA256};
 use tempfile::TempDir;
 
 use crate::name::Name;

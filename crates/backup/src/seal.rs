@@ -2,10 +2,10 @@
 
 use std::io::{self, Write};
 
+use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce};
+use aws_lc_rs::hkdf::{HKDF_SHA256, Salt};
 use flate2::Compression;
 use flate2::write::{DeflateDecoder, DeflateEncoder};
-use ring::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce};
-use ring::hkdf::{HKDF_SHA256, Salt};
 
 use crate::keys::{Key, Keys, random};
 use crate::{Error, Result};
@@ -195,6 +195,16 @@ mod tests {
     fn an_object_of_format_1_is_read() {
         let object = include_bytes!("../../../fuzz/corpus/backup_object/format_1");
         assert_eq!(open(&Keys::none(), "seed", object).unwrap(), b"contents");
+    }
+
+    /// Release 0.2.0 wrote this object, which has a put of the value `later`.
+    #[test]
+    fn an_object_that_a_release_has_encrypted_is_read() {
+        let keys = keys(&["d93db3b1c32aac67d0aead53aeaaeaf7b523ea0603f6d0952d9413293b0d1b0c"]);
+        let name =
+            "bf301d0316520ffa-000046dcb0ba/000000000002-000000000003-1799457408467-1799457408660.changes";
+        let contents = open(&keys, name, include_bytes!("seal/released.changes")).unwrap();
+        assert!(contents.windows(5).any(|part| part == b"later"));
     }
 
     #[test]

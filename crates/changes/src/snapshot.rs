@@ -7,10 +7,10 @@ use std::time::Duration;
 use api::etcdserverpb::SnapshotResponse;
 use api::mvccpb::KeyValue;
 use api::mvccpb::event::EventType;
+use aws_lc_rs::digest::{Context, SHA256};
 use boltdb::{Bucket, Reader, Source};
 use client::Client;
 use prost::Message as _;
-use ring::digest::{Context, SHA256};
 
 use crate::follower::{Clock, within};
 use crate::position::add_to_digest;

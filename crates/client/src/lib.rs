@@ -43,9 +43,6 @@
 //! - **Namespaces**: [`Client::namespace`] confines a client to a key prefix.
 //! - **Errors** contain the gRPC code and etcd's text as received; [`Error::is`] compares them with the list
 //!   in `api::status`.
-//!
-//! The default feature `p521` adds keys on the curve P-521, which etcd uses for `--auto-tls`. Without it, the client
-//! needs fewer crates, and supports RSA, Ed25519, P-256 and P-384.
 
 mod auth;
 mod channel;

@@ -5,9 +5,9 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 
 use api::{ClusterId, MemberId};
+use aws_lc_rs::digest::{SHA256, digest};
 use backend::Backend;
 use bytes::Bytes;
-use ring::digest::{SHA256, digest};
 use state::{AppliedMeta, Entry, Life, PrefixQuotas, RAISE_DUE, Standby};
 
 use crate::error::{Error, Result};

@@ -8,8 +8,8 @@
 use std::collections::HashSet;
 use std::mem;
 
-use ring::hmac;
-use ring::rand::SystemRandom;
+use aws_lc_rs::hmac;
+use aws_lc_rs::rand::SystemRandom;
 
 use crate::{Error, Result};
 

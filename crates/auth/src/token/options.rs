@@ -74,7 +74,7 @@ fn jwt(options: &[(&str, &str)]) -> Result<JwtOptions> {
     Ok(JwtOptions { algorithm, public_key, private_key, ttl })
 }
 
-/// The supported values of `sign-method`. etcd also has ES512, which the cryptography library lacks.
+/// The supported values of `sign-method`. etcd also has ES512, which `jsonwebtoken` lacks.
 const ALGORITHMS: &[(&str, Algorithm)] = &[
     ("HS256", Algorithm::HS256),
     ("HS384", Algorithm::HS384),

@@ -25,12 +25,6 @@ pub(super) struct Bucket<'a> {
 
 impl Bucket<'_> {
     pub(super) fn open(&self, with_checksums: bool) -> Result<Arc<dyn ObjectStore>, OpenError> {
-        // reqwest needs a default. If the process has one, it stays.
-        #[allow(
-            deprecated,
-            reason = "ring has no post-quantum key exchange; aws-lc would be a large C dependency"
-        )]
-        drop(tokio_rustls::rustls::crypto::ring::default_provider().install_default());
         // `run` repeats requests itself and reports each failure, and the other commands should not hang.
         let retry =
             RetryConfig { max_retries: 4, retry_timeout: Duration::from_secs(60), ..RetryConfig::default() };

@@ -12,7 +12,7 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tokio_rustls::rustls::client::Resumption;
 use tokio_rustls::rustls::crypto::CryptoProvider;
-use tokio_rustls::rustls::crypto::ring::{self, kx_group};
+use tokio_rustls::rustls::crypto::aws_lc_rs::{self, kx_group};
 use tokio_rustls::rustls::pki_types::PrivateKeyDer;
 use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 
@@ -42,10 +42,10 @@ impl Tls {
         let mut roots = RootCertStore::empty();
         roots.add(ca.der().clone())?;
         let key = PrivateKeyDer::Pkcs8(key.serialize_der().into());
-        // Go's clients prefer the groups in this order, and send a key share for the first.
-        let kx_groups = vec![kx_group::X25519, kx_group::SECP256R1, kx_group::SECP384R1];
-        #[allow(deprecated, reason = "ring is the only provider")]
-        let provider = CryptoProvider { kx_groups, ..ring::default_provider() };
+        // Go's clients prefer the groups in this order, and send key shares for the first two.
+        let kx_groups =
+            vec![kx_group::X25519MLKEM768, kx_group::X25519, kx_group::SECP256R1, kx_group::SECP384R1];
+        let provider = CryptoProvider { kx_groups, ..aws_lc_rs::default_provider() };
         let mut client = ClientConfig::builder_with_provider(Arc::new(provider))
             .with_safe_default_protocol_versions()?
             .with_root_certificates(roots)

@@ -1,9 +1,9 @@
 //! Ids that are hashes, as in etcd, and the ids of restored clusters.
 
 use api::MemberId;
+use aws_lc_rs::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use config::restore_request::NUMBER_MAX;
 use config::url::Url;
-use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 
 /// The first eight bytes of the SHA-1 hash, as in etcd.
 pub(crate) fn id_of(bytes: &[u8]) -> u64 {

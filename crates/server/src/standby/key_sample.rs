@@ -6,10 +6,10 @@
 
 use api::mvccpb::KeyValue;
 use api::status;
+use aws_lc_rs::digest::{SHA256, digest};
 use changes::Source;
 use futures_util::future::try_join_all;
 use mvcc::RangeOptions;
-use ring::digest::{SHA256, digest};
 use state::standby::{KeySample, SourceNotes};
 
 use super::Standby;

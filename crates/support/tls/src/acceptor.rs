@@ -58,14 +58,16 @@ pub struct Acceptor {
     rejections: Mutex<(u64, String)>,
 }
 
-/// The groups of the key exchange for which clients send a key share. They take a quarter of the time of P-384.
+/// The groups for which clients without ML-KEM send a key share. They take a quarter of the time of P-384.
+///
+/// X25519MLKEM768 is not listed, because TLS 1.2 cannot use it. Both configurations have it, and prefer it.
 const FAST_GROUPS: [NamedGroup; 2] = [NamedGroup::X25519, NamedGroup::secp256r1];
 
 /// The configurations from the current files.
 #[derive(Debug)]
 struct Loaded {
-    /// rustls prefers P-384 whenever both sides support it, and asks for a second hello. So this one lacks it.
-    with_fast_groups: Arc<ServerConfig>,
+    /// rustls prefers P-384 to the fast groups, and would ask for a second hello.
+    without_p384: Arc<ServerConfig>,
     with_all_groups: Arc<ServerConfig>,
     /// The CAs of the trusted file, if they verify the other side.
     trusted: Option<Arc<Trusted>>,
@@ -76,7 +78,7 @@ impl Loaded {
     fn for_hello(&self, hello: &ClientHello<'_>) -> Arc<ServerConfig> {
         let is_fast =
             hello.named_groups().unwrap_or_default().iter().any(|group| FAST_GROUPS.contains(group));
-        Arc::clone(if is_fast { &self.with_fast_groups } else { &self.with_all_groups })
+        Arc::clone(if is_fast { &self.without_p384 } else { &self.with_all_groups })
     }
 }
 
@@ -282,10 +284,10 @@ fn load_configs(settings: &Settings, revocations: Option<Arc<Revocations>>) -> R
         config.send_tls13_tickets = 0;
         Ok(Arc::new(config))
     };
-    let mut fast = CryptoProvider::clone(&provider);
-    fast.kx_groups.retain(|group| FAST_GROUPS.contains(&group.name()));
+    let mut without_p384 = CryptoProvider::clone(&provider);
+    without_p384.kx_groups.retain(|group| group.name() != NamedGroup::secp384r1);
     Ok(Loaded {
-        with_fast_groups: config(Arc::new(fast))?,
+        without_p384: config(Arc::new(without_p384))?,
         with_all_groups: config(provider)?,
         trusted,
         validities: Validity::of_files(settings.cert_file.as_deref(), settings.trusted_ca_file.as_deref()),

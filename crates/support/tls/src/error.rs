@@ -31,10 +31,6 @@ pub enum Error {
 /// The result type of this crate.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
-/// Ends the text of each error that a key on P-521 causes in a build without that curve.
-pub(crate) const P521_HINT: &str =
-    if cfg!(feature = "p521") { "" } else { " (this build lacks P-521; etcd-rs-client has it)" };
-
 impl Error {
     pub(crate) fn settings(text: impl Into<String>) -> Self {
         Self::Settings(text.into())

@@ -25,17 +25,14 @@
 //! # }
 //! ```
 //!
-//! Differences from etcd, which come from rustls with ring: RSA keys need at least 2048 bits. A client must not
+//! TLS 1.3 uses the post-quantum key exchange X25519MLKEM768 if the other side supports it.
+//!
+//! Differences from etcd, which come from rustls: RSA keys need at least 2048 bits. A client must not
 //! send a server name whose last label is a number. Weak cipher suites in a list are ignored with a warning.
 //! Also, trusted CAs are reloaded when they change; etcd reloads only certificates, keys and
 //! revocation lists.
 //!
-//! | default feature | adds |
-//! |---|---|
-//! | `p521` | keys and signatures on the curve P-521 |
-//! | `server` | `Acceptor` and `self_signed` |
-//!
-//! A [`Connector`] checks certificates by the same rules with any features.
+//! The default feature `server` adds `Acceptor` and `self_signed`.
 
 #![cfg_attr(
     not(feature = "server"),
@@ -51,8 +48,6 @@ mod error;
 mod host;
 mod key_text;
 mod load;
-#[cfg(feature = "p521")]
-mod nist_p521;
 mod open_connections;
 #[cfg(feature = "server")]
 mod origin;

@@ -13,7 +13,7 @@ use tokio_rustls::rustls::{Error as Rustls, InconsistentKeys};
 use x509_parser::prelude::{CertificateRevocationList, FromDer as _};
 
 use crate::compatible::Compatible;
-use crate::error::{BASE64_OF_BEGIN, Error, P521_HINT, Result};
+use crate::error::{BASE64_OF_BEGIN, Error, Result};
 use crate::key_text::key_text;
 use crate::settings::Pair;
 
@@ -96,9 +96,7 @@ pub(crate) fn certified_key(pair: Pair<'_>, provider: &CryptoProvider) -> Result
         }
         Err(Rustls::General(_)) => Err(content(
             pair.key,
-            format!(
-                "tls: the private key must be RSA (2048 bits or more), ECDSA (P-256, P-384 or P-521) or Ed25519{P521_HINT}"
-            ),
+            "tls: the private key must be RSA (2048 to 8192 bits), ECDSA (P-256, P-384 or P-521) or Ed25519",
         )),
         Err(error) => Err(content(pair.cert, error)),
     }

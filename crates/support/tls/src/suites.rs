@@ -7,8 +7,8 @@
 
 use std::sync::{Arc, LazyLock};
 
-use tokio_rustls::rustls::crypto::ring::kx_group::{SECP256R1, SECP384R1, X25519};
-use tokio_rustls::rustls::crypto::{CipherSuiteCommon, CryptoProvider};
+use tokio_rustls::rustls::crypto::aws_lc_rs::kx_group::{SECP256R1, SECP384R1, X25519, X25519MLKEM768};
+use tokio_rustls::rustls::crypto::{CipherSuiteCommon, CryptoProvider, aws_lc_rs};
 use tokio_rustls::rustls::{CipherSuite, SupportedCipherSuite, Tls12CipherSuite};
 
 use crate::error::{Error, Result};
@@ -107,7 +107,7 @@ pub(crate) fn warn_of_ignored(names: &[String]) {
     }
 }
 
-/// The suites of ring, without a limit on the records of a TLS 1.2 connection. With AES-GCM, rustls would close it silently
+/// The suites of rustls, without a limit on the records of a TLS 1.2 connection. With AES-GCM, rustls would close it silently
 /// after 2^24 records, because TLS 1.2 cannot change its key. Go has no such limit.
 static SUITES: LazyLock<Vec<SupportedCipherSuite>> = LazyLock::new(|| {
     let unlimited = |suite| {
@@ -115,23 +115,15 @@ static SUITES: LazyLock<Vec<SupportedCipherSuite>> = LazyLock::new(|| {
         let common = CipherSuiteCommon { confidentiality_limit: u64::MAX, ..suite.common };
         SupportedCipherSuite::Tls12(Box::leak(Box::new(Tls12CipherSuite { common, ..*suite })))
     };
-    tokio_rustls::rustls::crypto::ring::DEFAULT_CIPHER_SUITES.iter().copied().map(unlimited).collect()
+    aws_lc_rs::DEFAULT_CIPHER_SUITES.iter().copied().map(unlimited).collect()
 });
-
-#[allow(deprecated, reason = "ring has no post-quantum key exchange; aws-lc would be a large C dependency")]
-pub(crate) fn ring_provider() -> CryptoProvider {
-    tokio_rustls::rustls::crypto::ring::default_provider()
-}
 
 /// The cryptography provider, restricted to the listed suites for TLS 1.2.
 pub(crate) fn provider(names: &[String]) -> Result<Arc<CryptoProvider>> {
-    #[cfg(feature = "p521")]
-    let mut provider = crate::nist_p521::provider();
-    #[cfg(not(feature = "p521"))]
-    let mut provider = ring_provider();
+    let mut provider = aws_lc_rs::default_provider();
     provider.cipher_suites.clone_from(&SUITES);
-    // A client sends a key share only for the first group.
-    provider.kx_groups = vec![X25519, SECP256R1, SECP384R1];
+    // A client sends key shares for the first two groups, so a server without ML-KEM needs no second hello.
+    provider.kx_groups = vec![X25519MLKEM768, X25519, SECP256R1, SECP384R1];
     let mut wanted = Vec::new();
     for name in names {
         if let Meaning::Offered(suite) = meaning(name)? {

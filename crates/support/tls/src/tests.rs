@@ -1,5 +1,6 @@
 //! Handshakes between both sides over an in-memory pipe, with certificates created by the test.
 
+mod key_exchange;
 mod removed_ca;
 mod secrets;
 mod trust;
@@ -8,7 +9,6 @@ use std::fs;
 use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::time::Duration;
 
 use rcgen::{
@@ -22,6 +22,7 @@ use crate::{Acceptor, Connector, Settings, Side, Version, self_signed};
 
 const RSA_PKCS1: &str = include_str!("tests/rsa.pkcs1.pem");
 const RSA_PKCS8: &str = include_str!("tests/rsa.pkcs8.pem");
+const RSA_8192: &str = include_str!("tests/rsa-8192.pem");
 const EC_SEC1: &str = include_str!("tests/ec.sec1.pem");
 const EC_PKCS8: &str = include_str!("tests/ec.pkcs8.pem");
 
@@ -185,6 +186,19 @@ async fn rsa_and_ec_keys_are_accepted_in_all_formats() {
 }
 
 #[tokio::test]
+async fn the_largest_rsa_and_ec_keys_work_on_both_sides() {
+    let authority = Authority::new();
+    let keys = [KeyPair::from_pem(RSA_8192), KeyPair::generate_for(&rcgen::PKCS_ECDSA_P521_SHA512)];
+    for key in keys.map(Result::unwrap) {
+        let files = authority.issue_for("any", "any", &["127.0.0.1"], &key, &key.serialize_pem());
+        for max_version in [Version::Tls12, Version::Tls13] {
+            let both = Settings { trusted_ca_file: authority.ca(), max_version, ..files.settings() };
+            assert_eq!(meet(both.clone(), both).await, (Ok(()), Ok(())), "{key:?}, {max_version}");
+        }
+    }
+}
+
+#[tokio::test]
 async fn both_tls_versions_work_and_can_be_excluded() {
     let authority = Authority::new();
     for version in [Version::Tls12, Version::Tls13] {
@@ -195,38 +209,6 @@ async fn both_tls_versions_work_and_can_be_excluded() {
         let (server, client) = meet(server, client).await;
         assert!(server.is_err(), "{version}");
         assert_eq!(client, refused("remote error: tls: protocol version not supported"), "{version}");
-    }
-}
-
-/// Regression: the server preferred P-384, for which no usual client sends a key share.
-#[tokio::test]
-async fn one_hello_suffices_and_p384_is_used_only_without_a_faster_group() {
-    use tokio_rustls::TlsConnector;
-    use tokio_rustls::rustls::crypto::CryptoProvider;
-    use tokio_rustls::rustls::crypto::ring::kx_group::{SECP256R1, SECP384R1, X25519};
-    use tokio_rustls::rustls::{ClientConfig, HandshakeKind};
-
-    let ours = Authority::new();
-    let acceptor = Acceptor::new(ours.server(), Side::Client).unwrap();
-    let offering = |kx_groups| {
-        let provider = Arc::new(CryptoProvider { kx_groups, ..crate::suites::ring_provider() });
-        let builder =
-            ClientConfig::builder_with_provider(Arc::clone(&provider)).with_safe_default_protocol_versions();
-        let verifier = Arc::new(crate::verify::AcceptAnyServer(provider));
-        builder.unwrap().dangerous().with_custom_certificate_verifier(verifier).with_no_client_auth()
-    };
-    for (config, group) in [
-        (Connector::new(ours.client()).unwrap().config_for("localhost"), X25519),
-        (offering(vec![X25519, SECP256R1, SECP384R1]), X25519),
-        (offering(vec![SECP256R1, SECP384R1, X25519]), SECP256R1),
-        (offering(vec![SECP384R1]), SECP384R1),
-    ] {
-        let (near, far) = duplex(64 * 1024);
-        let client = TlsConnector::from(Arc::new(config)).connect("localhost".try_into().unwrap(), near);
-        let (server, _client) = tokio::join!(acceptor.accept(far, None), client);
-        let (_, session) = server.unwrap().into_inner();
-        let chosen = session.negotiated_key_exchange_group().unwrap().name();
-        assert_eq!((session.handshake_kind(), chosen), (Some(HandshakeKind::Full), group.name()));
     }
 }
 

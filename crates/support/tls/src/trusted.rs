@@ -21,7 +21,7 @@ use webpki::{
 
 use crate::certificate::{Usage, check_trusted, may_issue, parse};
 use crate::compatible::{AsSigned, Compatible};
-use crate::error::{Error, P521_HINT, Result};
+use crate::error::{Error, Result};
 use crate::load;
 use crate::uri_constraints;
 use crate::verify::Refusal;
@@ -201,9 +201,9 @@ fn cause(error: &webpki::Error, presented: &[Compatible<'_>]) -> String {
         }
         webpki::Error::UnsupportedSignatureAlgorithmContext(_)
         | webpki::Error::UnsupportedSignatureAlgorithmForPublicKeyContext(_) => {
-            format!(
-                "a certificate is signed with an unsupported algorithm; use RSA or ECDSA with SHA-256 or SHA-384, or Ed25519{P521_HINT}"
-            )
+            "a certificate is signed with an unsupported algorithm; \
+             use RSA or ECDSA with SHA-256, SHA-384 or SHA-512, or Ed25519"
+                .to_owned()
         }
         webpki::Error::EndEntityUsedAsCa => {
             "certificate is not authorized to sign other certificates".to_owned()

@@ -8,7 +8,6 @@ use tokio_rustls::rustls::{
 };
 use x509_parser::time::ASN1Time;
 
-use crate::error::P521_HINT;
 use crate::verify;
 
 const OUT_OF_DATE: &str = "x509: certificate has expired or is not yet valid";
@@ -85,7 +84,7 @@ fn of_alert(alert: AlertDescription) -> String {
         AlertDescription::CloseNotify => "close notify",
         AlertDescription::UnexpectedMessage => "unexpected message",
         AlertDescription::BadRecordMac => "bad record MAC",
-        AlertDescription::HandshakeFailure => return format!("handshake failure{P521_HINT}"),
+        AlertDescription::HandshakeFailure => "handshake failure",
         AlertDescription::BadCertificate => "bad certificate",
         AlertDescription::UnsupportedCertificate => "unsupported certificate",
         AlertDescription::CertificateRevoked => "revoked certificate",

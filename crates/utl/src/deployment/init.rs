@@ -28,11 +28,11 @@ pub(crate) mod versions;
 use std::fs::{File, TryLockError};
 use std::path::Path;
 
+use aws_lc_rs::digest::{SHA256, digest};
 use ctl::command::{Action, Command, Invocation};
 use ctl::failure::{Failure, Outcome};
 use ctl::flags::{Flag, Kind};
 use ctl::output::{err_line, out};
-use ring::digest::{SHA256, digest};
 
 pub(crate) use self::certificate::has_issuer;
 pub(crate) use self::cluster_directory::{ClusterDirectory, MemberDirectory};

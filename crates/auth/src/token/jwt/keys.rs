@@ -3,8 +3,8 @@
 use std::fs;
 use std::path::Path;
 
+use aws_lc_rs::digest;
 use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey, EncodingKey};
-use ring::digest;
 
 use super::provider;
 use crate::Result;
@@ -96,13 +96,18 @@ impl Files {
 fn private_key(family: AlgorithmFamily, pem: &[u8]) -> jsonwebtoken::errors::Result<EncodingKey> {
     match family {
         AlgorithmFamily::Rsa => EncodingKey::from_rsa_pem(pem),
-        AlgorithmFamily::Ec => match provider::pkcs8_of_sec1(pem) {
-            Some(der) => Ok(EncodingKey::from_ec_der(&der)),
+        AlgorithmFamily::Ec => match sec1_section(pem) {
+            Some(section) => Ok(EncodingKey::from_ec_der(section.contents())),
             None => EncodingKey::from_ec_pem(pem),
         },
         AlgorithmFamily::Ed => EncodingKey::from_ed_pem(pem),
         AlgorithmFamily::Hmac => Ok(EncodingKey::from_secret(pem)),
     }
+}
+
+/// openssl and Go write elliptic-curve keys in SEC1, but `jsonwebtoken` finds only PKCS #8 in a file.
+fn sec1_section(pem: &[u8]) -> Option<pem::Pem> {
+    pem::parse_many(pem).ok()?.into_iter().find(|section| section.tag() == "EC PRIVATE KEY")
 }
 
 fn public_key(family: AlgorithmFamily, pem: &[u8]) -> jsonwebtoken::errors::Result<DecodingKey> {
@@ -130,7 +135,7 @@ fn unusable(which: &str, options: &JwtOptions) -> crate::Error {
         Algorithm::ES256 => "an ECDSA key on the curve P-256",
         Algorithm::ES384 => "an ECDSA key on the curve P-384",
         Algorithm::EdDSA => "an Ed25519 key",
-        _ if which == "priv-key" => "an RSA key of 2048 to 4096 bits",
+        _ if which == "priv-key" => "an RSA key of 2048 to 8192 bits",
         _ => "an RSA key",
     };
     invalid(format!("{which} is not a key for {:?}, which needs {needed} in PEM", options.algorithm))

@@ -1,17 +1,17 @@
-//! Signs and verifies tokens with ring, which rustls uses too: one such library in the program is enough.
+//! Signs and verifies tokens with aws-lc-rs, which rustls uses too: one such library in the program is enough.
 //!
 //! `jsonwebtoken` only parses keys and headers. Its signatures need a global provider, which belongs to the embedding program.
 
+use aws_lc_rs::hmac;
+use aws_lc_rs::rand::SystemRandom;
+use aws_lc_rs::signature::{
+    self, EcdsaKeyPair, EcdsaSigningAlgorithm, Ed25519KeyPair, KeyPair as _, RsaEncoding, RsaKeyPair,
+    UnparsedPublicKey, VerificationAlgorithm,
+};
 use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use jsonwebtoken::errors::{Error, ErrorKind, Result};
 use jsonwebtoken::{Algorithm, DecodingKey, EncodingKey, Header};
-use ring::hmac;
-use ring::rand::SystemRandom;
-use ring::signature::{
-    self, EcdsaKeyPair, EcdsaSigningAlgorithm, Ed25519KeyPair, KeyPair as _, RsaEncoding, RsaKeyPair,
-    UnparsedPublicKey, VerificationAlgorithm,
-};
 
 /// A token with these claims.
 pub(in crate::token) fn sign(claims: &[u8], algorithm: Algorithm, key: &EncodingKey) -> Option<String> {
@@ -27,7 +27,7 @@ pub(super) fn verify(token: &str, algorithm: Algorithm, key: &DecodingKey) -> Op
     let (message, signature) = token.rsplit_once('.')?;
     let signature = BASE64_URL_SAFE_NO_PAD.decode(signature).ok()?;
     let verified = match PublicKey::new(algorithm, key).ok()? {
-        // ring compares HMACs in constant time.
+        // The library compares HMACs in constant time.
         PublicKey::Hmac(key) => hmac::verify(&key, message.as_bytes(), &signature),
         PublicKey::Signature(key) => key.verify(message.as_bytes(), &signature),
     };
@@ -39,16 +39,16 @@ pub(super) fn verify(token: &str, algorithm: Algorithm, key: &DecodingKey) -> Op
 pub(super) fn public_key(algorithm: Algorithm, key: &EncodingKey) -> Result<DecodingKey> {
     Ok(match PrivateKey::new(algorithm, key)? {
         PrivateKey::Hmac(_) => DecodingKey::from_secret(key.as_bytes()),
-        PrivateKey::Rsa(pair, _) => DecodingKey::from_rsa_der(pair.public().as_ref()),
+        PrivateKey::Rsa(pair, _) => DecodingKey::from_rsa_der(pair.public_key().as_ref()),
         PrivateKey::Ec(pair) => DecodingKey::from_ec_der(pair.public_key().as_ref()),
         PrivateKey::Ed(pair) => DecodingKey::from_ed_der(pair.public_key().as_ref()),
     })
 }
 
 enum PrivateKey {
-    Hmac(hmac::Key),
-    Rsa(Box<RsaKeyPair>, &'static dyn RsaEncoding),
-    Ec(Box<EcdsaKeyPair>),
+    Hmac(Box<hmac::Key>),
+    Rsa(RsaKeyPair, &'static dyn RsaEncoding),
+    Ec(EcdsaKeyPair),
     Ed(Ed25519KeyPair),
 }
 
@@ -58,11 +58,12 @@ impl PrivateKey {
             return Err(ErrorKind::InvalidKeyFormat.into());
         }
         let bytes = key.as_bytes();
-        let rsa = |encoding| rsa_pair(bytes).map(|pair| Self::Rsa(Box::new(pair), encoding));
+        let hmac = |kind| Self::Hmac(Box::new(hmac::Key::new(kind, bytes)));
+        let rsa = |encoding| rsa_pair(bytes).map(|pair| Self::Rsa(pair, encoding));
         let key = match algorithm {
-            Algorithm::HS256 => Self::Hmac(hmac::Key::new(hmac::HMAC_SHA256, bytes)),
-            Algorithm::HS384 => Self::Hmac(hmac::Key::new(hmac::HMAC_SHA384, bytes)),
-            Algorithm::HS512 => Self::Hmac(hmac::Key::new(hmac::HMAC_SHA512, bytes)),
+            Algorithm::HS256 => hmac(hmac::HMAC_SHA256),
+            Algorithm::HS384 => hmac(hmac::HMAC_SHA384),
+            Algorithm::HS512 => hmac(hmac::HMAC_SHA512),
             Algorithm::RS256 => rsa(&signature::RSA_PKCS1_SHA256)?,
             Algorithm::RS384 => rsa(&signature::RSA_PKCS1_SHA384)?,
             Algorithm::RS512 => rsa(&signature::RSA_PKCS1_SHA512)?,
@@ -85,7 +86,7 @@ impl PrivateKey {
         Some(match self {
             Self::Hmac(key) => hmac::sign(key, message).as_ref().to_vec(),
             Self::Rsa(pair, encoding) => {
-                let mut signature = vec![0; pair.public().modulus_len()];
+                let mut signature = vec![0; pair.public_modulus_len()];
                 pair.sign(*encoding, &random, message, &mut signature).ok()?;
                 signature
             }
@@ -99,13 +100,13 @@ fn rsa_pair(der: &[u8]) -> Result<RsaKeyPair> {
     RsaKeyPair::from_der(der).map_err(|error| ErrorKind::InvalidRsaKey(error.to_string()).into())
 }
 
-fn ec_pair(algorithm: &'static EcdsaSigningAlgorithm, pkcs8: &[u8]) -> Result<PrivateKey> {
-    let pair = EcdsaKeyPair::from_pkcs8(algorithm, pkcs8, &SystemRandom::new());
-    pair.map(|pair| PrivateKey::Ec(Box::new(pair))).map_err(|_| ErrorKind::InvalidEcdsaKey.into())
+fn ec_pair(algorithm: &'static EcdsaSigningAlgorithm, der: &[u8]) -> Result<PrivateKey> {
+    let pair = EcdsaKeyPair::from_private_key_der(algorithm, der);
+    pair.map(PrivateKey::Ec).map_err(|_| ErrorKind::InvalidEcdsaKey.into())
 }
 
 enum PublicKey {
-    Hmac(hmac::Key),
+    Hmac(Box<hmac::Key>),
     Signature(UnparsedPublicKey<Vec<u8>>),
 }
 
@@ -115,7 +116,7 @@ impl PublicKey {
             return Err(ErrorKind::InvalidKeyFormat.into());
         }
         let bytes = key.try_get_as_bytes()?;
-        let hmac = |kind| Self::Hmac(hmac::Key::new(kind, bytes));
+        let hmac = |kind| Self::Hmac(Box::new(hmac::Key::new(kind, bytes)));
         let signature = |kind: &'static dyn VerificationAlgorithm| {
             Self::Signature(UnparsedPublicKey::new(kind, bytes.to_vec()))
         };
@@ -136,28 +137,4 @@ impl PublicKey {
         };
         Ok(key)
     }
-}
-
-/// Converts an elliptic-curve key from SEC1, which openssl and Go write, to PKCS #8, which ring reads.
-/// Returns `None` if the file contains no such key, or one on an unsupported curve.
-pub(super) fn pkcs8_of_sec1(pem: &[u8]) -> Option<Vec<u8>> {
-    const EC: &[u8] = b"\x06\x07\x2a\x86\x48\xce\x3d\x02\x01";
-    const CURVES: [&[u8]; 2] = [b"\x06\x08\x2a\x86\x48\xce\x3d\x03\x01\x07", b"\x06\x05\x2b\x81\x04\x00\x22"];
-    let key = pem::parse_many(pem).ok()?.into_iter().find(|block| block.tag() == "EC PRIVATE KEY")?;
-    let key = key.contents();
-    let curve = CURVES.into_iter().find(|curve| key.windows(curve.len()).any(|part| part == *curve))?;
-    let algorithm = der(0x30, &[EC, curve].concat());
-    Some(der(0x30, &[b"\x02\x01\x00", &algorithm[..], &der(0x04, key)].concat()))
-}
-
-/// Encodes one DER value of less than 64 KiB.
-fn der(tag: u8, content: &[u8]) -> Vec<u8> {
-    let [high, low] = u16::try_from(content.len()).unwrap_or(u16::MAX).to_be_bytes();
-    let mut value = match (high, low) {
-        (0, 0..=0x7f) => vec![tag, low],
-        (0, _) => vec![tag, 0x81, low],
-        _ => vec![tag, 0x82, high, low],
-    };
-    value.extend_from_slice(content);
-    value
 }

@@ -11,7 +11,8 @@ use super::*;
 
 /// Keys made for these tests only.
 const RSA: &str = include_str!("fixtures/rsa.pem");
-const RSA_5120: &str = include_str!("fixtures/rsa-5120.pem");
+const RSA_1024: &str = include_str!("fixtures/rsa-1024.pem");
+const RSA_8192: &str = include_str!("fixtures/rsa-8192.pem");
 const RSA_PUBLIC: &str = include_str!("fixtures/rsa.pub.pem");
 const SEC1: &str = include_str!("fixtures/sec1-p384.pem");
 
@@ -108,6 +109,22 @@ fn every_algorithm_verifies_only_tokens_signed_with_its_key() {
     }
 }
 
+/// A member of 0.2.0 has issued these tokens, one for each algorithm of [`ALL`].
+#[test]
+fn tokens_of_a_released_member_are_accepted() {
+    let tokens = Vec::from_iter(include_str!("fixtures/released-tokens.txt").lines());
+    assert_eq!(tokens.len(), ALL.len());
+    for (algorithm, token) in ALL.into_iter().zip(tokens) {
+        let files = match algorithm {
+            Algorithm::ES256 => Files::new(include_str!("fixtures/p256.pem"), ""),
+            Algorithm::ES384 => Files::new(SEC1, ""),
+            Algorithm::EdDSA => Files::new(include_str!("fixtures/ed25519.pem"), ""),
+            _ => Files::of(algorithm),
+        };
+        assert_eq!(&*files.jwt(algorithm).identity(token, NOW).unwrap().username, "root", "{algorithm:?}");
+    }
+}
+
 /// The token with single letters changed, and cut off.
 fn damage(token: &str) -> Vec<String> {
     let change = |at: usize| {
@@ -166,8 +183,8 @@ fn a_token_is_valid_from_nbf_until_exp() {
 /// Signs unusual claims with a valid key.
 fn sign(claims: &str) -> String {
     let message = [r#"{"alg":"HS256"}"#, claims].map(|part| BASE64_URL_SAFE_NO_PAD.encode(part)).join(".");
-    let key = ring::hmac::Key::new(ring::hmac::HMAC_SHA256, b"a secret");
-    let signature = BASE64_URL_SAFE_NO_PAD.encode(ring::hmac::sign(&key, message.as_bytes()));
+    let key = aws_lc_rs::hmac::Key::new(aws_lc_rs::hmac::HMAC_SHA256, b"a secret");
+    let signature = BASE64_URL_SAFE_NO_PAD.encode(aws_lc_rs::hmac::sign(&key, message.as_bytes()));
     format!("{message}.{signature}")
 }
 
@@ -214,12 +231,14 @@ fn keys_are_reloaded_when_their_files_change() {
     jwt.identity(&jwt.issue(&ann(), NOW).unwrap(), NOW).unwrap();
 }
 
-/// etcd signs with keys of any size.
 #[test]
-fn the_error_for_a_large_rsa_key_names_the_limit() {
-    let files = Files::new(RSA_5120, "");
-    let error = Jwt::new(files.options(Algorithm::RS256, true, false)).err().expect("too large").to_string();
-    assert!(error.ends_with("for RS256, which needs an RSA key of 2048 to 4096 bits in PEM"), "{error}");
+fn an_rsa_key_has_2048_to_8192_bits() {
+    let jwt = Files::new(RSA_8192, "").jwt(Algorithm::RS256);
+    assert_eq!(jwt.identity(&jwt.issue(&ann(), NOW).unwrap(), NOW).unwrap(), ann());
+
+    let files = Files::new(RSA_1024, "");
+    let error = Jwt::new(files.options(Algorithm::RS256, true, false)).err().expect("too small").to_string();
+    assert!(error.ends_with("for RS256, which needs an RSA key of 2048 to 8192 bits in PEM"), "{error}");
 }
 
 #[test]

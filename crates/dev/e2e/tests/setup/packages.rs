@@ -103,8 +103,9 @@ fn the_sbom_describes_the_binary_of_the_packages() {
     assert_eq!(component("etcd-rs").unwrap()["version"], env!("CARGO_PKG_VERSION"));
     // RocksDB's own version follows the plus.
     assert!(component("librocksdb-sys").unwrap()["version"].as_str().unwrap().contains('+'));
+    assert!(depends("rustls", "aws-lc-rs") && depends("aws-lc-rs", "aws-lc-sys"));
     assert!(component("libc6").is_some() && component("libstdc++6").is_some());
-    for unlinked in ["etcd-rs-testing", "proptest", "rpm", "bindgen", "serde_derive", "windows-sys"] {
+    for unlinked in ["etcd-rs-testing", "proptest", "ring", "rpm", "bindgen", "serde_derive", "windows-sys"] {
         assert_eq!(component(unlinked), None);
     }
     assert!(depends("etcd-rs", "etcd-rs-server") && depends("etcd-rs-raftlog", "openraft"));

@@ -11,14 +11,13 @@ use super::{list, read, text};
 
 /// Code within a crate that has a licence of its own: the crate, the name of the code, and the file of the licence.
 const BUNDLED: &[(&str, &str, &str)] = &[
+    ("aws-lc-sys", "Fiat Cryptography", "aws-lc/third_party/fiat/LICENSE"),
     ("libmimalloc-sys", "mimalloc", "c_src/mimalloc/v3/LICENSE"),
     ("librocksdb-sys", "RocksDB", "rocksdb/LICENSE.Apache"),
     ("librocksdb-sys", "LevelDB", "rocksdb/LICENSE.leveldb"),
     ("librocksdb-sys", "xxHash", "rocksdb/util/xxhash.h"),
     ("lz4-sys", "LZ4", "liblz4/lib/LICENSE"),
     ("regex-syntax", "Unicode tables", "src/unicode_tables/LICENSE-UNICODE"),
-    ("ring", "Fiat Cryptography", "third_party/fiat/LICENSE"),
-    ("ring", "once_cell", "src/polyfill/once_cell/LICENSE-MIT"),
     ("tracing-core", "spin", "src/spin/LICENSE"),
 ];
 

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ::serve::{ClientMemory, Upgrade};
+use aws_lc_rs::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
@@ -26,7 +27,6 @@ use http_body_util::StreamBody;
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
 use prost_reflect::MethodDescriptor;
-use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::sync::mpsc;
 use tungstenite::protocol::frame::coding::{CloseCode, Control, Data, OpCode};

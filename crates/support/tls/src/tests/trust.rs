@@ -56,7 +56,7 @@ fn verify(
     let file = dir.path().join("trusted.pem");
     fs::write(&file, trusted).unwrap();
     let settings = Settings { trusted_ca_file: Some(file), ..Settings::default() };
-    let clients = ClientVerifier::new(&settings, &crate::suites::ring_provider(), None).unwrap();
+    let clients = ClientVerifier::new(&settings, &crate::suites::provider(&[]).unwrap(), None).unwrap();
     let others: Vec<_> = others.iter().map(|other| (*other).clone()).collect();
     let verified = clients.verify_client_cert(client, &others, UnixTime::now());
     verified.map(drop).map_err(|error| words::of(&io::Error::other(error)))

@@ -105,31 +105,13 @@ pub(super) fn sections(file: &[u8], label: &str) -> Vec<Vec<u8>> {
     sections.into_iter().filter(|section| section.tag() == label).map(pem::Pem::into_contents).collect()
 }
 
-/// Reads a key in PKCS #8, a P-256 key in the SEC1 format of `make-certs`, or an RSA key in the PKCS #1 format of cfssl
-/// and kubeadm.
+/// Reads a key in PKCS #8, in the SEC1 format of `make-certs`, or in the PKCS #1 format of cfssl and kubeadm.
+///
+/// The pair keeps that format, so `serialize_pem` gives a valid file only for PKCS #8.
 pub(super) fn parse_key(file: &[u8]) -> Result<KeyPair, String> {
-    const P256: &[u8] = b"\x06\x07\x2a\x86\x48\xce\x3d\x02\x01\x06\x08\x2a\x86\x48\xce\x3d\x03\x01\x07";
-    const RSA: &[u8] = b"\x06\x09\x2a\x86\x48\x86\xf7\x0d\x01\x01\x01\x05\x00";
-    let wrapped = [("EC PRIVATE KEY", P256), ("RSA PRIVATE KEY", RSA)]
-        .into_iter()
-        .filter_map(|(label, algorithm)| as_pkcs8(algorithm, sections(file, label).first()?));
-    let pkcs8 = sections(file, "PRIVATE KEY").into_iter().chain(wrapped).next();
-    let key = pkcs8.and_then(|pkcs8| KeyPair::try_from(pkcs8).ok());
-    key.ok_or_else(|| {
-        "the file has no unencrypted key in PKCS #8, P-256 key in SEC1, or RSA key of 2048 to 4096 bits"
-            .to_owned()
+    let labels = ["PRIVATE KEY", "EC PRIVATE KEY", "RSA PRIVATE KEY"];
+    let der = labels.into_iter().flat_map(|label| sections(file, label)).next();
+    der.and_then(|der| KeyPair::try_from(der).ok()).ok_or_else(|| {
+        "the file has no unencrypted ECDSA key, Ed25519 key, or RSA key of 2048 to 8192 bits".to_owned()
     })
-}
-
-/// ring reads only PKCS #8, which is a version, an algorithm and the key in a sequence.
-fn as_pkcs8(algorithm: &[u8], key: &[u8]) -> Option<Vec<u8>> {
-    let encode = |tag: u8, content: &[u8]| {
-        let header: &[u8] = match u16::try_from(content.len()).ok()?.to_be_bytes() {
-            [0, low @ 0..0x80] => &[tag, low],
-            [0, low] => &[tag, 0x81, low],
-            [high, low] => &[tag, 0x82, high, low],
-        };
-        Some([header, content].concat())
-    };
-    encode(0x30, &[encode(0x02, &[0])?, encode(0x30, algorithm)?, encode(0x04, key)?].concat())
 }

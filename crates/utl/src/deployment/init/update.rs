@@ -19,11 +19,11 @@ use std::fs;
 use std::io::ErrorKind;
 use std::path::Path;
 
+use aws_lc_rs::digest::{SHA256, digest};
+use aws_lc_rs::rand::{SystemRandom, generate};
 use ctl::failure::{Failure, Outcome};
 use ctl::output::err_line;
 use rcgen::KeyPair;
-use ring::digest::{SHA256, digest};
-use ring::rand::{SystemRandom, generate};
 use time::OffsetDateTime;
 
 use super::authority::{CERTIFICATE_LIFETIME, CertificateAuthority};

@@ -1,4 +1,4 @@
-//! Certificates that Go accepts and rustls with ring does not, and Go's alerts.
+//! Unusual certificates that Go accepts, and Go's alerts.
 
 use e2e::{Target, eventually, free_port};
 
@@ -37,6 +37,21 @@ async fn keys_and_authorities_may_be_on_p521() {
             for program in [ours(), theirs()] {
                 assert_eq!(server.says(&program, &client, "put greeting hello"), "OK\n", "{version} {name}");
             }
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_ca_on_a_smaller_curve_may_sign_with_sha512() {
+    let certificates = Certificates::none();
+    for curve in ["P-256", "P-384"] {
+        let new = format!("req -x509 -days 30 -sha512 -newkey ec -pkeyopt ec_paramgen_curve:{curve} -nodes");
+        certificates.openssl(&format!("{new} -keyout ca.key -out ca.crt -subj /CN=ca"));
+        let issued = "-CA ca.crt -CAkey ca.key -addext subjectAltName=IP:127.0.0.1";
+        certificates.openssl(&format!("{new} -keyout etcd.key -out etcd.crt -subj /CN=etcd {issued}"));
+        let server = Server::start(Target::Binary, &certificates.client_side()).await;
+        for program in [ours(), theirs()] {
+            assert_eq!(server.says(&program, &certificates.known(), "put greeting hello"), "OK\n", "{curve}");
         }
     }
 }

@@ -1,6 +1,6 @@
 //! The cell `cost.handshake`: full handshakes of mutual TLS on the client port.
 //!
-//! Like Go's client, this one sends a key share for X25519, and supports further groups.
+//! Like Go's client, this one sends key shares for X25519MLKEM768 and X25519, and supports further groups.
 
 use anyhow::{Context, Result};
 use futures_util::future::LocalBoxFuture;

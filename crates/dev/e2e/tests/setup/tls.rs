@@ -3,6 +3,7 @@
 mod certificates;
 mod console;
 mod go_rules;
+mod key_exchange;
 mod login;
 mod peers;
 mod recipe;

@@ -45,6 +45,7 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, ArgAction, ArgMatches, Command};
 
 use crate::Config;
+use crate::error::Error;
 use crate::url::Url;
 #[doc(hidden)]
 pub use features::{Feature, features};
@@ -97,11 +98,11 @@ pub fn settings_from_process() -> Result<(Config, StartupNotices), ExitCode> {
 }
 
 /// Like [`settings_from_process`], but prints nothing. `None` if the arguments ask for the help or the version.
-pub fn config_from_process() -> Option<Result<Config, String>> {
+pub fn config_from_process() -> Option<Result<Config, Error>> {
     match environment().and_then(|environment| parse(arguments()?.into_iter(), &environment)) {
         Ok(Parsed::Config(config, _)) => Some(Ok(*config)),
         Ok(Parsed::Say(_)) => None,
-        Err(refusal) => Some(Err(refusal.text)),
+        Err(refusal) => Some(Err(Error::Config(refusal.text))),
     }
 }
 
@@ -113,10 +114,10 @@ pub fn config_from_process() -> Option<Result<Config, String>> {
 pub fn settings_from(
     args: &[String],
     environment: &[(String, String)],
-) -> Result<(Config, StartupNotices), String> {
-    match parse(args.iter().cloned(), environment).map_err(|refusal| refusal.text)? {
+) -> Result<(Config, StartupNotices), Error> {
+    match parse(args.iter().cloned(), environment).map_err(|refusal| Error::Config(refusal.text))? {
         Parsed::Config(config, notices) => Ok((*config, notices)),
-        Parsed::Say(_) => Err("the flags start no member".to_owned()),
+        Parsed::Say(_) => Err(Error::config("the flags start no member")),
     }
 }
 

@@ -506,7 +506,7 @@ impl Config {
 }
 
 fn parsed(urls: &[String]) -> Result<Vec<Url>> {
-    Url::parse_list(urls.iter().map(String::as_str)).map_err(Error::Config)
+    Url::parse_list(urls.iter().map(String::as_str))
 }
 
 impl Config {

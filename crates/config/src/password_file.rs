@@ -3,6 +3,8 @@
 //! Only the last line ends are removed. Clients often get the same bytes through a variable, and an earlier version may
 //! have set the password from this file. A cleaned password would lock those clients out, so there is a warning instead.
 
+use crate::error::{Error, Result};
+
 /// The contents of a file with a password.
 #[non_exhaustive]
 #[expect(missing_debug_implementations, reason = "it holds a secret")]
@@ -18,15 +20,15 @@ impl PasswordFile {
     ///
     /// # Errors
     /// The file is empty, or is not text that a client could pass as a password.
-    pub fn new(name: &str, bytes: &[u8]) -> Result<Self, String> {
+    pub fn new(name: &str, bytes: &[u8]) -> Result<Self> {
         if bytes.contains(&0) {
-            return Err(format!("{name} is UTF-16 text or has zero bytes; save it as UTF-8"));
+            return Err(Error::Config(format!("{name} is UTF-16 text or has zero bytes; save it as UTF-8")));
         }
-        let text =
-            str::from_utf8(bytes).map_err(|_| format!("{name} is not UTF-8 text; save it as UTF-8"))?;
+        let text = str::from_utf8(bytes)
+            .map_err(|_| Error::Config(format!("{name} is not UTF-8 text; save it as UTF-8")))?;
         let password = text.trim_end_matches(['\r', '\n']);
         if password.trim_start_matches('\u{feff}').trim().is_empty() {
-            return Err(format!("{name} contains no password"));
+            return Err(Error::Config(format!("{name} contains no password")));
         }
         let is_invisible =
             |letter: char| letter.is_control() || matches!(letter, '\u{a0}' | '\u{200b}'..='\u{200f}');
@@ -72,7 +74,10 @@ mod tests {
         for (bytes, cause) in
             [(&b"\xff\xfes\0"[..], "UTF-16"), (b"s\xe9", "not UTF-8"), (b"\xef\xbb\xbf \n", "no password")]
         {
-            assert!(PasswordFile::new("file", bytes).is_err_and(|error| error.contains(cause)), "{cause}");
+            assert!(
+                PasswordFile::new("file", bytes).is_err_and(|error| error.to_string().contains(cause)),
+                "{cause}"
+            );
         }
     }
 }

@@ -2,6 +2,8 @@
 //!
 //! The point is a part of the request, so that the next request cannot inherit it by mistake.
 
+use crate::error::{Error, Result};
+
 /// The highest number that fits into a cluster id.
 pub const NUMBER_MAX: u64 = 4095;
 
@@ -23,20 +25,20 @@ pub struct RestoreRequest {
 
 impl RestoreRequest {
     /// An empty text asks for nothing.
-    pub fn parse(text: &str) -> Result<Self, String> {
+    pub fn parse(text: &str) -> Result<Self> {
         let (mut request, mut parts) = (Self::default(), text.split('@'));
         if text.is_empty() {
             return Ok(request);
         }
         let number = parts.next().and_then(|number| number.parse().ok());
-        request.number = number
-            .filter(|number| (1..=NUMBER_MAX).contains(number))
-            .ok_or_else(|| format!("must begin with a number from 1 to {NUMBER_MAX}, as in 1 or 1@10m"))?;
+        request.number = number.filter(|number| (1..=NUMBER_MAX).contains(number)).ok_or_else(|| {
+            Error::Config(format!("must begin with a number from 1 to {NUMBER_MAX}, as in 1 or 1@10m"))
+        })?;
         let mut points = 0;
         for part in parts {
             let positive = |value: &str| match value.parse() {
                 Ok(number @ 1..) => Ok(Some(number)),
-                _ => Err(format!("{part} needs a positive number")),
+                _ => Err(Error::Config(format!("{part} needs a positive number"))),
             };
             let (name, value) = part.split_once('=').unwrap_or(match part {
                 "empty" | "skip-hash-check" => (part, ""),
@@ -50,15 +52,16 @@ impl RestoreRequest {
                 ("to-revision", _) => request.revision = positive(value)?,
                 ("chain", false) => request.chain = Some(value.to_owned()),
                 ("cluster", _) => {
-                    let id = cluster_id(value).ok_or_else(|| format!("{part} needs the id of a cluster"))?;
+                    let id = cluster_id(value)
+                        .ok_or_else(|| Error::Config(format!("{part} needs the id of a cluster")))?;
                     request.cluster = Some(id);
                 }
                 ("bump-revision", _) => request.bump_revision = positive(value)?,
-                _ => return Err(format!("has the unknown option {part:?}")),
+                _ => return Err(Error::Config(format!("has the unknown option {part:?}"))),
             }
         }
         if points > 1 {
-            return Err("must have only one of a time, to-revision and empty".to_owned());
+            return Err(Error::config("must have only one of a time, to-revision and empty"));
         }
         Ok(request)
     }

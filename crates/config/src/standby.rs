@@ -45,11 +45,11 @@ impl StandbyOptions {
     }
 
     /// Completes endpoints as `--endpoints` of a client takes them. Without a scheme they use TLS if there are TLS files.
-    pub fn urls(&self, endpoints: &[String]) -> std::result::Result<Vec<String>, String> {
+    pub fn urls(&self, endpoints: &[String]) -> Result<Vec<String>> {
         let scheme = if self.has_tls() { "https" } else { "http" };
         // A password may have a comma. No error quotes a URL, because an invalid one may have a secret anywhere.
         if endpoints.iter().any(|list| list.contains('@')) {
-            return Err("a URL must not contain a user; set --standby-user".to_owned());
+            return Err(Error::config("a URL must not contain a user; set --standby-user"));
         }
         let mut urls = Vec::new();
         let endpoints = endpoints.iter().flat_map(|list| list.split(','));
@@ -60,10 +60,10 @@ impl StandbyOptions {
             let url =
                 Url::parse(&if has_scheme { endpoint.to_owned() } else { format!("{scheme}://{endpoint}") });
             let url = url.ok().filter(|_| !endpoint.contains(['?', '#'])).ok_or_else(|| {
-                format!(
+                Error::Config(format!(
                     "URL {number} must have the form host:port, without a path or a query, and no other scheme than \
                      http, https, unix or unixs"
-                )
+                ))
             })?;
             if !urls.contains(&url.to_string()) {
                 urls.push(url.to_string());
@@ -121,7 +121,7 @@ mod tests {
             ("http://a:1?token=hidden", "query"),
             ("http://a?token=hidden:1", "query"),
         ] {
-            let error = with_tls.urls(&[wrong.to_owned()]).unwrap_err();
+            let error = with_tls.urls(&[wrong.to_owned()]).unwrap_err().to_string();
             assert!(error.contains(cause) && !error.contains("hidden"), "{error}");
         }
     }

@@ -9,6 +9,8 @@ use std::net::{IpAddr, SocketAddr};
 use std::ops::Range;
 use std::path::PathBuf;
 
+use crate::error::{Error, Result};
+
 const NO_CREDENTIALS: &str = "a URL must not contain a user or a password";
 
 /// The scheme of a URL: whether it uses TLS, and TCP or a Unix socket.
@@ -57,10 +59,10 @@ pub struct Url {
 
 impl Url {
     /// Parses a URL. The errors are the same as in etcd, but never quote credentials.
-    pub fn parse(text: &str) -> Result<Self, String> {
+    pub fn parse(text: &str) -> Result<Self> {
         let text = text.trim();
         if credentials(text).is_some() {
-            return Err(NO_CREDENTIALS.to_owned());
+            return Err(Error::config(NO_CREDENTIALS));
         }
         let (scheme, rest) = text.split_once(':').unwrap_or(("", text));
         let lower = scheme.to_ascii_lowercase();
@@ -69,7 +71,9 @@ impl Url {
             "https" => Scheme::Https,
             "unix" => Scheme::Unix,
             "unixs" => Scheme::Unixs,
-            _ => return Err(format!("URL scheme must be http, https, unix, or unixs: {text}")),
+            _ => {
+                return Err(Error::Config(format!("URL scheme must be http, https, unix, or unixs: {text}")));
+            }
         };
         let printed = format!("{lower}:{rest}");
         if scheme.is_unix() {
@@ -78,16 +82,17 @@ impl Url {
         }
         let rest = rest.strip_prefix("//").unwrap_or_default();
         let (authority, path) = rest.find('/').map_or((rest, ""), |slash| rest.split_at(slash));
-        let (host, port) = split_host_port(authority)
-            .ok_or_else(|| format!("URL address does not have the form \"host:port\": {text}"))?;
+        let (host, port) = split_host_port(authority).ok_or_else(|| {
+            Error::Config(format!("URL address does not have the form \"host:port\": {text}"))
+        })?;
         let port = match port {
             "" => 0,
-            port => {
-                port.parse().map_err(|_| format!("parse {text:?}: invalid port \":{port}\" after host"))?
-            }
+            port => port
+                .parse()
+                .map_err(|_| Error::Config(format!("parse {text:?}: invalid port \":{port}\" after host")))?,
         };
         if !path.is_empty() {
-            return Err(format!("URL must not contain a path: {text}"));
+            return Err(Error::Config(format!("URL must not contain a path: {text}")));
         }
         Ok(Self { text: printed, scheme, host: host.to_owned(), port, path: String::new() })
     }
@@ -96,12 +101,12 @@ impl Url {
     ///
     /// # Errors
     /// The error of the first invalid URL.
-    pub fn parse_list<'a>(texts: impl IntoIterator<Item = &'a str>) -> Result<Vec<Self>, String> {
+    pub fn parse_list<'a>(texts: impl IntoIterator<Item = &'a str>) -> Result<Vec<Self>> {
         let texts = Vec::from_iter(texts);
-        let urls = texts.iter().copied().map(Self::parse).collect::<Result<Vec<_>, _>>();
-        let mut urls = urls.map_err(|why| safe_error(&texts.join(","), why))?;
+        let urls = texts.iter().copied().map(Self::parse).collect::<Result<Vec<_>>>();
+        let mut urls = urls.map_err(|why| Error::Config(safe_error(&texts.join(","), why.to_string())))?;
         if urls.is_empty() {
-            return Err("no valid URLs given".to_owned());
+            return Err(Error::config("no valid URLs given"));
         }
         urls.sort();
         Ok(urls)
@@ -130,26 +135,27 @@ impl Url {
     }
 
     /// Checks that a listener can bind to the URL. The host must not be a name that needs DNS.
-    pub(crate) fn check_bind(&self) -> Result<(), String> {
+    pub(crate) fn check_bind(&self) -> Result<()> {
         self.address().map(drop)
     }
 
     /// Checks that the URL can be announced to clients and members. It must have a host.
-    pub fn check_advertised(&self) -> Result<(), String> {
+    pub fn check_advertised(&self) -> Result<()> {
         if !self.scheme.is_unix() && self.host.is_empty() {
-            return Err(format!("unexpected empty host ({self})"));
+            return Err(Error::Config(format!("unexpected empty host ({self})")));
         }
         Ok(())
     }
 
     /// Returns the address for a listener. As in etcd, `localhost` means the IPv4 loopback address. For a
     /// Unix socket, the whole text after the scheme is the path.
-    pub fn address(&self) -> Result<Address, String> {
+    pub fn address(&self) -> Result<Address> {
         if self.scheme.is_unix() {
             return Ok(Address::Unix(PathBuf::from(&self.path)));
         }
         let ip = if self.host == "localhost" { "127.0.0.1" } else { &self.host };
-        let ip: IpAddr = ip.parse().map_err(|_| format!("expected IP in URL for binding ({self})"))?;
+        let ip: IpAddr =
+            ip.parse().map_err(|_| Error::Config(format!("expected IP in URL for binding ({self})")))?;
         Ok(Address::Tcp(SocketAddr::new(ip, self.port)))
     }
 }
@@ -202,7 +208,7 @@ mod tests {
     use super::*;
 
     fn refused(text: &str) -> String {
-        Url::parse(text).unwrap_err()
+        Url::parse(text).unwrap_err().to_string()
     }
 
     #[test]
@@ -222,7 +228,7 @@ mod tests {
         assert_eq!(refused("http://::1:2"), "URL address does not have the form \"host:port\": http://::1:2");
         assert_eq!(refused("http://a:1/"), "URL must not contain a path: http://a:1/");
         assert_eq!(refused("http://a:x"), "parse \"http://a:x\": invalid port \":x\" after host");
-        assert_eq!(Url::parse_list([]).unwrap_err(), "no valid URLs given");
+        assert_eq!(Url::parse_list([]).unwrap_err().to_string(), "no valid URLs given");
     }
 
     #[test]
@@ -233,7 +239,7 @@ mod tests {
 
     #[test]
     fn listeners_accept_only_addresses_and_localhost() {
-        let address = |text: &str| Url::parse(text).unwrap().address();
+        let address = |text: &str| Url::parse(text).unwrap().address().map_err(|error| error.to_string());
         assert_eq!(address("http://localhost:1"), Ok(Address::Tcp(([127, 0, 0, 1], 1).into())));
         assert_eq!(address("unix://localhost:1"), Ok(Address::Unix("localhost:1".into())));
         assert_eq!(address("unixs:///run/etcd.sock"), Ok(Address::Unix("/run/etcd.sock".into())));
@@ -243,7 +249,7 @@ mod tests {
             Err("expected IP in URL for binding (http://example.org:1)".to_owned())
         );
         assert_eq!(
-            Url::parse("http://:1").unwrap().check_advertised(),
+            Url::parse("http://:1").unwrap().check_advertised().map_err(|error| error.to_string()),
             Err("unexpected empty host (http://:1)".to_owned())
         );
     }

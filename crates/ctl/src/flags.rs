@@ -8,7 +8,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::go;
+use crate::go::{self, ParseError};
 
 /// The definition of a flag.
 #[derive(Debug)]
@@ -61,12 +61,14 @@ impl Flag {
     }
 
     /// Checks that `value` has the type of the flag. The error is Go's message.
-    pub fn check(&self, value: &str) -> Result<(), String> {
+    pub fn check(&self, value: &str) -> Result<(), ParseError> {
         match self.kind {
             Kind::Bool => go::parse_bool(value).map(drop),
-            Kind::Int => go::parse_flag_int(value).map(drop),
-            Kind::Uint => go::parse_flag_uint(value).map(drop),
-            Kind::Duration => go::Duration::parse(value).map(drop).map_err(|error| error.to_string()),
+            Kind::Int => go::parse_flag_int(value).map(drop).map_err(ParseError),
+            Kind::Uint => go::parse_flag_uint(value).map(drop).map_err(ParseError),
+            Kind::Duration => {
+                go::Duration::parse(value).map(drop).map_err(|error| ParseError(error.to_string()))
+            }
             Kind::String | Kind::List => Ok(()),
         }
     }
@@ -92,7 +94,7 @@ pub struct Parsed {
 }
 
 /// Parses arguments. The error is pflag's message.
-pub fn parse(flags: &[&'static Flag], args: &[Vec<u8>]) -> Result<Parsed, String> {
+pub fn parse(flags: &[&'static Flag], args: &[Vec<u8>]) -> Result<Parsed, ParseError> {
     let mut parsed = Parsed::default();
     let mut args = args.iter();
     while let Some(arg) = args.next() {
@@ -101,8 +103,10 @@ pub fn parse(flags: &[&'static Flag], args: &[Vec<u8>]) -> Result<Parsed, String
                 parsed.before_dashes = Some(parsed.positionals.len());
                 parsed.positionals.extend(args.by_ref().cloned());
             }
-            [b'-', b'-', long @ ..] => parsed.long(flags, long, &mut args)?,
-            [b'-', shorts @ ..] if !shorts.is_empty() => parsed.shorts(flags, &text(shorts), &mut args)?,
+            [b'-', b'-', long @ ..] => parsed.long(flags, long, &mut args).map_err(ParseError)?,
+            [b'-', shorts @ ..] if !shorts.is_empty() => {
+                parsed.shorts(flags, &text(shorts), &mut args).map_err(ParseError)?
+            }
             _ => parsed.positionals.push(arg.clone()),
         }
     }
@@ -234,7 +238,7 @@ mod tests {
 
     fn read(line: &str) -> Result<Parsed, String> {
         let args: Vec<Vec<u8>> = line.split(' ').map(|arg| arg.as_bytes().to_vec()).collect();
-        parse(&FLAGS, &args)
+        parse(&FLAGS, &args).map_err(|error| error.to_string())
     }
 
     fn positionals(parsed: &Parsed) -> String {

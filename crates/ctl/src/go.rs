@@ -3,10 +3,24 @@
 pub mod process;
 mod quote;
 
+use std::fmt;
+
 pub use api::GoDuration as Duration;
 pub(crate) use client::dialed;
 pub use quote::{printable, printable_lines, quote};
 pub(crate) use quote::{quote_char, unquote};
+
+/// Why a value or a command line is invalid. The message is as in Go's `strconv`, or in pflag.
+#[derive(Debug, PartialEq, Eq)]
+pub struct ParseError(pub(crate) String);
+
+impl fmt::Display for ParseError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+impl std::error::Error for ParseError {}
 
 /// Parses an integer like `strconv.ParseInt(text, radix, 64)`. The error is Go's message.
 pub(crate) fn parse_int(text: &str, radix: u32) -> Result<i64, String> {
@@ -19,8 +33,8 @@ pub(crate) fn parse_int(text: &str, radix: u32) -> Result<i64, String> {
 }
 
 /// Parses an integer like `strconv.ParseUint(text, radix, 64)`. The error is Go's message.
-pub fn parse_uint(text: &str, radix: u32) -> Result<u64, String> {
-    let fail = |why| format!("strconv.ParseUint: parsing {}: {why}", quote(text.as_bytes()));
+pub fn parse_uint(text: &str, radix: u32) -> Result<u64, ParseError> {
+    let fail = |why| ParseError(format!("strconv.ParseUint: parsing {}: {why}", quote(text.as_bytes())));
     if text.is_empty() || !text.chars().all(|digit| digit.is_digit(radix)) {
         return Err(fail("invalid syntax"));
     }
@@ -64,11 +78,13 @@ fn plain_digits(digits: &str) -> Option<(u32, String)> {
 }
 
 /// Parses a boolean like `strconv.ParseBool`.
-pub fn parse_bool(text: &str) -> Result<bool, String> {
+pub fn parse_bool(text: &str) -> Result<bool, ParseError> {
     match text {
         "1" | "t" | "T" | "true" | "TRUE" | "True" => Ok(true),
         "0" | "f" | "F" | "false" | "FALSE" | "False" => Ok(false),
-        _ => Err(format!("strconv.ParseBool: parsing {}: invalid syntax", quote(text.as_bytes()))),
+        _ => {
+            Err(ParseError(format!("strconv.ParseBool: parsing {}: invalid syntax", quote(text.as_bytes()))))
+        }
     }
 }
 
@@ -128,7 +144,10 @@ mod tests {
     fn booleans_are_parsed_like_in_go() {
         assert_eq!(parse_bool("T"), Ok(true));
         assert_eq!(parse_bool("0"), Ok(false));
-        assert_eq!(parse_bool("yes"), Err("strconv.ParseBool: parsing \"yes\": invalid syntax".into()));
+        assert_eq!(
+            parse_bool("yes").unwrap_err().to_string(),
+            "strconv.ParseBool: parsing \"yes\": invalid syntax"
+        );
     }
 
     #[test]

@@ -74,7 +74,7 @@ impl Version {
             if part.len() > 1 && part.starts_with('0') {
                 return Err(wrong(format!("{text} is not in dotted-tri format")));
             }
-            ctl::go::parse_uint(part, 10).map_err(wrong)
+            ctl::go::parse_uint(part, 10).map_err(|error| wrong(error.to_string()))
         });
         let version = match (numbers.next(), numbers.next()) {
             (Some(major), Some(minor)) => Self(major?, minor?),

@@ -21,5 +21,5 @@ pub(super) const FLAGS: &[Flag] = flags! {
 };
 
 fn request(value: &str) -> Result<String, String> {
-    RestoreRequest::parse(value).map(|_| value.to_owned())
+    RestoreRequest::parse(value).map(|_| value.to_owned()).map_err(|error| error.to_string())
 }

@@ -7,7 +7,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use api::GoDuration;
+use api::{DurationError, GoDuration};
 
 use crate::url::Url;
 
@@ -40,7 +40,8 @@ pub(super) fn unless_zero<T: Default + PartialEq>(value: Result<T, String>, defa
 
 /// Parses URLs that are separated by commas, sorts them and removes duplicates.
 pub(super) fn urls(value: &str) -> Result<Vec<String>, String> {
-    let mut urls: Vec<String> = Url::parse_list(value.split(','))?.iter().map(Url::to_string).collect();
+    let parsed = Url::parse_list(value.split(',')).map_err(|error| error.to_string())?;
+    let mut urls: Vec<String> = parsed.iter().map(Url::to_string).collect();
     urls.dedup();
     Ok(urls)
 }
@@ -160,9 +161,8 @@ pub(super) fn millis(value: &str) -> Result<Duration, String> {
 ///
 /// # Errors
 /// The duration is invalid. The text is Go's.
-pub fn go_duration(value: &str) -> Result<Duration, String> {
-    let duration = GoDuration::parse(value).map_err(|error| error.to_string())?;
-    duration.to_std().ok_or_else(|| format!("time: invalid duration {value:?}"))
+pub fn go_duration(value: &str) -> Result<Duration, DurationError> {
+    GoDuration::parse(value)?.to_std().ok_or_else(|| DurationError::Invalid(value.to_owned()))
 }
 
 /// Parses a boolean in the notations of Go and YAML.
@@ -190,7 +190,7 @@ mod tests {
             assert_eq!(duration(text), Ok(Duration::from_millis(millis)), "{text}");
         }
         for text in ["", "5", "5x", "s", "-1s"] {
-            assert!(go_duration(text).unwrap_err().starts_with("time: "), "{text}");
+            assert!(go_duration(text).unwrap_err().to_string().starts_with("time: "), "{text}");
             assert!(duration(text).unwrap_err().starts_with("must be a duration with a unit"), "{text}");
         }
     }

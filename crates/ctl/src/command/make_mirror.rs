@@ -197,7 +197,7 @@ mod tests {
     fn parse(line: &str) -> Result<Parsed, String> {
         let known: Vec<&'static Flag> = COMMAND.flags.iter().collect();
         let args: Vec<Vec<u8>> = line.split_whitespace().map(|word| word.as_bytes().to_vec()).collect();
-        crate::flags::parse(&known, &args)
+        crate::flags::parse(&known, &args).map_err(|error| error.to_string())
     }
 
     fn plan(line: &str) -> Result<(String, i64, usize), String> {

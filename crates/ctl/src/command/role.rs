@@ -154,7 +154,7 @@ mod tests {
         let words: Vec<Vec<u8>> =
             line.split(' ').map(|word| word.trim_matches('\'').as_bytes().to_vec()).collect();
         let known: Vec<&'static Flag> = GRANT.flags.iter().collect();
-        let parsed = crate::flags::parse(&known, &words)?;
+        let parsed = crate::flags::parse(&known, &words).map_err(|error| error.to_string())?;
         range(&parsed.positionals, &parsed).map_err(|failure| failure.message.unwrap())
     }
 

@@ -290,7 +290,7 @@ mod tests {
             environment.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
         let known: Vec<&'static Flag> = COMMAND.flags.iter().collect();
         let args: Vec<Vec<u8>> = line.split_whitespace().map(|word| word.as_bytes().to_vec()).collect();
-        let parsed = flags::parse(&known, &args)?;
+        let parsed = flags::parse(&known, &args).map_err(|error| error.to_string())?;
         let plan = Named::by(&environment)
             .and_then(|named| Plan::new(&parsed, &named))
             .and_then(|plan| plan.check().map(|()| plan))

@@ -360,7 +360,7 @@ impl Membership {
 /// The parsed and sorted peer URLs of a new member.
 pub(crate) fn peer_urls(urls: &[String]) -> Result<Vec<Url>, Failure> {
     Url::parse_list(urls.iter().map(String::as_str)).map_err(|why| {
-        tracing::warn!(why, "invalid peer URLs in a request");
+        tracing::warn!(why = why.to_string(), "invalid peer URLs in a request");
         Failure::from(status::MEMBER_BAD_UR_LS)
     })
 }

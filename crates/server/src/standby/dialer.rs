@@ -70,7 +70,7 @@ impl SourceDialer {
             Some(network) => Arc::clone(network),
             None => Arc::new(Dialler::http1(self.options.tls()).map_err(|error| error.to_string())?),
         };
-        let url = Url::parse(url)?;
+        let url = Url::parse(url).map_err(|error| error.to_string())?;
         let fetched =
             http_client::fetch(&*dial, &url, Method::GET, "/metrics", Bytes::new(), CONNECT_TIMEOUT);
         Ok(String::from_utf8_lossy(&fetched.await?.1).into_owned())

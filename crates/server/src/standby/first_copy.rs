@@ -33,7 +33,7 @@ pub(crate) async fn create(
     (identity, origin): (Identity, &Origin),
     given: Option<Arc<dyn Backend>>,
 ) -> Result<()> {
-    let urls = dialer.options.urls(&dialer.options.of).map_err(Error::Config)?;
+    let urls = dialer.options.urls(&dialer.options.of)?;
     if urls.is_empty() || origin.joined || data_dir.has_had_log() {
         return Ok(());
     }

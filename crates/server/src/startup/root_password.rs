@@ -61,7 +61,7 @@ impl RootPassword {
         // Until it has named a file, the text may be the password itself.
         let bytes = std::fs::read(&self.file)
             .map_err(Error::io("read the file that --auth-root-password-file names"))?;
-        let file = PasswordFile::new(&name, &bytes).map_err(Error::Config)?;
+        let file = PasswordFile::new(&name, &bytes)?;
         if let Some(warning) = file.warning {
             tracing::warn!("{warning}");
         }

@@ -72,7 +72,8 @@ pub(crate) fn run() -> Option<ExitCode> {
                 let contents = contents.map_err(|error| error.to_string())?;
                 Box::pin(Start { settings, config, layout }.run(contents)).await
             }
-            Err(why) => {
+            Err(error) => {
+                let why = error.to_string();
                 let why = format!("etcd-rs rejects the settings: {}", why.lines().next().unwrap_or_default());
                 only_etcd(
                     &Etcd::examine(&settings.etcd)?,

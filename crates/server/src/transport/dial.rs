@@ -64,7 +64,7 @@ impl Dialler {
     }
 
     async fn connect(self, url: String, timeout: Option<Duration>) -> io::Result<Box<dyn Io>> {
-        let invalid = |why: String| io::Error::new(io::ErrorKind::InvalidInput, why);
+        let invalid = |why: config::Error| io::Error::new(io::ErrorKind::InvalidInput, why);
         let url = Url::parse(&url).map_err(invalid)?;
         match url.scheme() {
             Scheme::Http | Scheme::Https => {
@@ -76,7 +76,7 @@ impl Dialler {
             }
             Scheme::Unix | Scheme::Unixs => match url.address().map_err(invalid)? {
                 Address::Unix(path) => self.secure(&url, UnixStream::connect(path).await?).await,
-                Address::Tcp(_) => Err(invalid(format!("{url} has no socket path"))),
+                Address::Tcp(_) => Err(invalid(config::Error::Config(format!("{url} has no socket path")))),
             },
         }
     }

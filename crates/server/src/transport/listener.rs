@@ -113,7 +113,7 @@ impl Listener {
         acceptor: Option<&Arc<Acceptor>>,
         binding: Binding<'_>,
     ) -> Result<Self> {
-        let url = Url::parse(url).map_err(Error::Config)?;
+        let url = Url::parse(url)?;
         let wire = match (url.scheme().is_tls(), acceptor) {
             (false, _) => Wire::Plain,
             (true, Some(acceptor)) => Wire::Tls(Arc::clone(acceptor)),
@@ -121,7 +121,7 @@ impl Listener {
                 return Err(Error::config(format!("{url} requires TLS, but no certificate is configured")));
             }
         };
-        let socket = match url.address().map_err(Error::Config)? {
+        let socket = match url.address()? {
             Address::Tcp(address) => match binding.network {
                 None => bind_tcp(address, all, binding.reuse_port)?,
                 Some(network) => {

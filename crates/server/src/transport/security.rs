@@ -98,7 +98,7 @@ impl Security {
 }
 
 fn parsed(urls: &[String]) -> Result<Vec<Url>> {
-    Url::parse_list(urls.iter().map(String::as_str)).map_err(Error::Config)
+    Ok(Url::parse_list(urls.iter().map(String::as_str))?)
 }
 
 /// Returns the given settings if they have a certificate. Otherwise generates a self-signed certificate for

@@ -172,7 +172,7 @@ async fn own_urls(config: &Config, listed: &InitialCluster) -> Result<Vec<Url>> 
         return Ok(own.to_vec());
     }
     let advertised = config.initial_advertise_peer_urls.iter().map(String::as_str);
-    let advertised = Url::parse_list(advertised).map_err(Error::Config)?;
+    let advertised = Url::parse_list(advertised)?;
     if let Some((name, _)) =
         listed.by_name().find(|(_, urls)| urls.iter().any(|url| advertised.contains(url)))
     {

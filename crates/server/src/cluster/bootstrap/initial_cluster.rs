@@ -78,7 +78,7 @@ impl InitialCluster {
             named.entry(name.to_owned()).or_default().push(url);
         }
         let urls = named.into_iter().map(|(name, urls)| Ok((name, Url::parse_list(urls)?)));
-        Ok(Self(urls.collect::<std::result::Result<_, String>>()?))
+        Ok(Self(urls.collect::<config::Result<_>>().map_err(|error| error.to_string())?))
     }
 
     /// The URLs of this member; none if it is not listed.
@@ -88,8 +88,7 @@ impl InitialCluster {
 
     /// Checks that this member's URLs match the advertised ones, as text or by their addresses.
     pub(super) async fn check_advertised(&self, config: &Config) -> Result<()> {
-        let advertised = Url::parse_list(config.initial_advertise_peer_urls.iter().map(String::as_str))
-            .map_err(Error::Config)?;
+        let advertised = Url::parse_list(config.initial_advertise_peer_urls.iter().map(String::as_str))?;
         let own = self.own(config);
         match resolve::same(&advertised, own, RESOLVE_TIMEOUT).await {
             Ok(()) => Ok(()),

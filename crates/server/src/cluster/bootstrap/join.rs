@@ -66,7 +66,8 @@ async fn assigned(
     }
     let mut assigned = Vec::new();
     for member in &running.members {
-        let urls = Url::parse_list(member.peer_urls.iter().map(String::as_str))?;
+        let urls = Url::parse_list(member.peer_urls.iter().map(String::as_str))
+            .map_err(|error| error.to_string())?;
         let mut why = String::new();
         let mut found = None;
         // Equal URLs come first, because they need no name server.

@@ -91,7 +91,7 @@ pub(super) async fn cluster_version(
     for url in &member.peer_urls {
         let answer = match Url::parse(url) {
             Ok(url) => get(dial, &url, "/version", timeout).await,
-            Err(error) => Err(error),
+            Err(error) => Err(error.to_string()),
         };
         match answer.map(|(_, body)| serde_json::from_slice::<Versions>(&body)) {
             Ok(Ok(versions)) => return Some(versions.etcdcluster),

@@ -105,7 +105,8 @@ async fn records(
 /// This member's peer URLs, by each address of their hosts.
 async fn own_addresses(config: &Config, resolver: &Resolver) -> Result<HashMap<SocketAddr, Url>, String> {
     let mut own = HashMap::new();
-    for url in Url::parse_list(config.initial_advertise_peer_urls.iter().map(String::as_str))? {
+    let advertised = config.initial_advertise_peer_urls.iter().map(String::as_str);
+    for url in Url::parse_list(advertised).map_err(|error| error.to_string())? {
         if !url.scheme().is_unix() {
             let addresses = resolver.addresses(url.host()).await.map_err(|error| {
                 format!(

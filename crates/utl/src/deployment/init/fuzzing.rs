@@ -13,7 +13,7 @@ use super::request::InitRequest;
 pub(crate) fn decode_arguments_and_files(bytes: &[u8]) {
     let words: Vec<_> = bytes.split(|byte| *byte == b'\n').map(<[u8]>::to_vec).collect();
     let parsed = flags::parse(&super::COMMAND.flags.iter().collect::<Vec<_>>(), &words);
-    if let Ok(request) = parsed.and_then(|parsed| InitRequest::parse(&parsed)) {
+    if let Ok(Ok(request)) = parsed.map(|parsed| InitRequest::parse(&parsed)) {
         for name in request.members.keys().chain(request.clients.keys()) {
             assert!(!name.contains('/') && !name.starts_with('.'), "a name stays in the directory");
         }

@@ -146,7 +146,7 @@ impl UnitCommand {
         std::env::set_current_dir(&self.working_directory).ok().filter(|()| self.is_exact)?;
         let variables = self.variables.clone().into_iter().filter(|(name, _)| name.starts_with("ETCD_"));
         let error = config::flags::settings_from(&self.args, &Vec::from_iter(variables)).err()?;
-        error.lines().next().map(str::to_owned)
+        error.to_string().lines().next().map(str::to_owned)
     }
 
     pub(super) fn setting(&self, flag: &str) -> Option<&str> {

@@ -38,6 +38,7 @@ pub(super) fn parse(process: &MemberProcess, report: &mut Report) -> Option<(Lau
                 return Some((launch, config));
             }
             Err(error) => {
+                let error = error.to_string();
                 let error = error.lines().next().unwrap_or_default();
                 report.add(
                     Problem,

@@ -42,10 +42,6 @@ refuses 'no unit etcd.service is enabled' to
 start 1
 says 'dry run' from --dry-run h1
 rm hosts/h1/disabled
-install -D /dev/null $unit.d/zz-etcd-rs-block.conf
-refuses '0.1.6 has not finished' from
-refuses '0.1.6 has not finished' to
-rm -r $unit.d
 
 # If etcd-rs has never run, etcd keeps its files, and needs no restore tool.
 ctl 1 put a old

@@ -15,8 +15,6 @@ use super::unit::{self, DROP_IN, FLAGS_DROP_IN, Unit};
 use super::{NEW_HOST, rollback};
 use crate::deployment::hosts::log_line;
 
-/// With this drop-in, an unfinished switch of 0.1.6 keeps the unit from starting.
-const BLOCK_DROP_IN: &str = "zz-etcd-rs-block.conf";
 const REMOVAL_MAX: Duration = Duration::from_secs(20);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -131,11 +129,7 @@ async fn wait_for_removal(unit: &Unit) {
 
 /// The unit with our drop-in, or else that of the running member, or else `etcd.service`.
 fn find(may_reload: bool) -> Outcome<String> {
-    if let Some(name) = unit::with_drop_in(BLOCK_DROP_IN).first() {
-        return Err(Failure::error(format!("a switch of etcd-rs 0.1.6 has not finished, and blocks {name}"))
-            .with_hint("Install 0.1.6 again, and finish or undo that switch with it."));
-    }
-    let name = match &unit::with_drop_in(DROP_IN)[..] {
+    let name = match &unit::switched()[..] {
         [name] => name.clone(),
         [] => match MemberProcess::find(None) {
             Ok(Some(process)) => Unit::of(&process).map(|unit| unit.name).ok_or_else(|| {

@@ -46,10 +46,10 @@ pub(super) struct Unit {
     shared_variables: String,
 }
 
-/// The names of the units that have this drop-in.
-pub(super) fn with_drop_in(drop_in: &str) -> Vec<String> {
+/// The names of the units that have [`DROP_IN`].
+pub(super) fn switched() -> Vec<String> {
     let entries = fs::read_dir(UNITS).into_iter().flatten().flatten();
-    let found = entries.filter(|entry| entry.path().join(drop_in).exists());
+    let found = entries.filter(|entry| entry.path().join(DROP_IN).exists());
     found.filter_map(|entry| Some(entry.file_name().to_str()?.strip_suffix(".d")?.to_owned())).collect()
 }
 

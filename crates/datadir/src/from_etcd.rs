@@ -69,6 +69,8 @@ pub struct Migrated {
     pub voters: usize,
     /// The position of an incomplete record at the end of the log, if there was one.
     pub torn: Option<String>,
+    /// What may change for clients, each with its remedy.
+    pub risks: Vec<String>,
 }
 
 impl Migration {
@@ -120,8 +122,10 @@ impl Migration {
         let kept = founder.with_ids_of(ClusterId::new(source.cluster_id), &source.members);
         let founder = kept.as_ref().unwrap_or(founder);
         let identity = founder.identity;
-        let mut check = |_: &mvcc::Reader, backend: &dyn Backend, v2: &v2::Replay| {
-            EtcdFacts::of_state(backend, v2)?.check()
+        let mut facts = EtcdFacts::default();
+        let mut check = |reader: &mvcc::Reader, backend: &dyn Backend, v2: &v2::Replay| {
+            facts = EtcdFacts::of_state(reader, backend, v2)?;
+            facts.check()
         };
         let write = async |state: &Path| replay(source, founder, state, progress, 0, &mut check).await;
         let revision = founder.place(&self.data_dir, None, write).await?;
@@ -134,6 +138,8 @@ impl Migration {
             left_out: source.left_out,
             voters: source.voters,
             torn: source.torn.as_ref().map(ToString::to_string),
+            // The files show neither etcd's patch release nor its flags.
+            risks: facts.risks(true, true).map(|risk| risk.to_string()).collect(),
         })
     }
 }

@@ -5,7 +5,7 @@
 
 mod digest;
 pub(crate) mod entry_file;
-mod etcd_facts;
+pub(crate) mod etcd_facts;
 mod layout;
 mod locked_etcd;
 mod locked_etcd_rs;

@@ -19,7 +19,7 @@ pub(crate) static COMMAND: Command = Command {
     usage: "<data directory of a stopped etcd> [options]\n--check [data directory] [options]",
     short: "Creates an etcd-rs data directory from that of a stopped etcd 3",
     long: "Copies the database and the committed entries of the log. The data directory of etcd is not changed. The command\n\
-           fails while etcd runs, under the alarm CORRUPT, and if only the v2 API has authentication.\n\
+           fails while etcd runs, under the alarm CORRUPT, and if only the v2 API has authentication. It warns of changes for clients.\n\
            \n\
            A single member keeps its name and its URLs. A member of a larger cluster needs --initial-cluster: stop all\n\
            members, copy the data directory of the last leader to every host, and run this command there with the --name\n\
@@ -143,6 +143,7 @@ fn tell(migrate: &Migrate, came_over: &Migrated) -> Outcome {
         migrate.data_dir.display().to_string()
     ));
     let warn = |text: String| err_line(format!("{{\"level\":\"warn\",\"msg\":{text:?}}}"));
+    came_over.risks.iter().cloned().for_each(warn);
     if let Some(place) = &came_over.torn {
         warn(format!("the last record of the log is incomplete and was skipped: {place}"));
     }

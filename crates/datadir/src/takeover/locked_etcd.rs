@@ -122,7 +122,7 @@ impl LockedEtcd {
         let mut hashes = BTreeMap::new();
         let mut facts = EtcdFacts::default();
         let mut inspect = |reader: &mvcc::Reader, backend: &dyn backend::Backend, v2: &v2::Replay| {
-            facts = EtcdFacts::of_state(backend, v2)?;
+            facts = EtcdFacts::of_state(reader, backend, v2)?;
             digest::of(reader, backend, v2).map(|found| hashes = found)
         };
         // With the attempt in the first hash, the members of two attempts refuse each other.

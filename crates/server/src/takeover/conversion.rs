@@ -104,7 +104,7 @@ pub(super) struct Conversion {
 pub(super) enum Converted {
     /// A sealed directory.
     Sealed { path: PathBuf, record: Record, digest: Digest },
-    /// etcd could not serve the new data. Only a restart of this member removes the obstacle.
+    /// etcd could not serve the new data, or the operator must accept a risk. Only a restart of this member removes the obstacle.
     Unfit(String),
 }
 
@@ -120,7 +120,14 @@ impl Conversion {
                 let incarnation = crate::member::life::random(host::Host::REAL);
                 let converting = data.convert(&source, self.record.attempt, incarnation, &new);
                 let (digest, facts) = Handle::current().block_on(converting)?;
-                self.data_check.judge(facts).map_err(Error::DataDir)?;
+                facts.check()?;
+                let risks = match self.data_check.accepted_risks(facts) {
+                    Ok(risks) => risks,
+                    Err(why) => return Ok(Converted::Unfit(why)),
+                };
+                for risk in risks {
+                    tracing::warn!(risk, "ETCD_TAKEOVER_TO accepts a change for clients");
+                }
                 digest
             }
             OldData::EtcdRs(data) => {

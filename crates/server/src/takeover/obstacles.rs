@@ -139,41 +139,50 @@ pub(super) fn now(
 /// Applies the checks of etcd's data, while etcd runs and again after the conversion.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct DataCheck {
-    /// Whether authentication would lock out clients of this release, and the operator has not accepted that.
-    protects_old_clients: bool,
-    /// Whether the v2 API may have authentication. The answer takes a replay of the log, so a no is remembered.
-    with_v2: bool,
+    /// `None` if this parent never converts.
+    release: Option<EtcdRelease>,
+    serves_v2: bool,
+    /// Whether the operator has accepted the risks.
+    has_consent: bool,
     /// The result of the last successful read.
     facts: EtcdFacts,
+    /// The facts of the database alone, if that read has passed. The v2 store takes a replay of the log, so it is not read
+    /// again until they change.
+    passed: Option<EtcdFacts>,
 }
 
 impl DataCheck {
-    pub(super) fn new(release: EtcdRelease, is_explicit: bool) -> Self {
-        Self {
-            protects_old_clients: release.lists_members_without_token() && !is_explicit,
-            with_v2: release.has_v2_store(),
-            facts: EtcdFacts::default(),
-        }
+    pub(super) fn new(release: EtcdRelease, serves_v2: bool, has_consent: bool) -> Self {
+        Self { release: Some(release), serves_v2, has_consent, ..Self::default() }
     }
 
     /// Reads etcd's files. A read can fail while etcd writes them.
     pub(super) fn now(&mut self, layout: &Layout) -> Result<(), String> {
-        if let Ok(facts) = EtcdFacts::peek(&layout.data_dir, layout.wal_dir.as_deref(), self.with_v2) {
+        let peek = |with_v2| EtcdFacts::peek(&layout.data_dir, layout.wal_dir.as_deref(), with_v2).ok();
+        let has_v2_store = self.release.is_some_and(EtcdRelease::has_v2_store);
+        if let Some(database) = peek(false).filter(|database| self.passed != Some(*database))
+            && let Some(facts) = peek(has_v2_store && (self.serves_v2 || !database.has_auth))
+        {
             self.facts = facts;
-            self.with_v2 &= facts.has_auth || facts.has_only_v2_auth;
+            self.passed = self.judge().is_ok().then_some(database);
         }
-        self.judge(self.facts)
+        self.judge()
     }
 
-    pub(super) fn judge(self, facts: EtcdFacts) -> Result<(), String> {
-        facts.check().map_err(|error| error.to_string())?;
-        if facts.has_auth && self.protects_old_clients {
-            return Err("authentication is enabled, and this etcd lists its members without a token. etcd-rs does not, which \
-                        stops Patroni up to 4.1.0 and RabbitMQ 4.2. Prepare such clients as takeover.md says, and then set \
-                        ETCD_TAKEOVER_TO=etcd-rs on all members"
-                .to_owned());
+    fn judge(self) -> Result<(), String> {
+        self.facts.check().map_err(|error| error.to_string())?;
+        self.accepted_risks(self.facts).map(drop)
+    }
+
+    /// Fails if there is a risk, and no consent.
+    pub(super) fn accepted_risks(self, facts: EtcdFacts) -> Result<Vec<String>, String> {
+        let has_open_member_list = self.release.is_some_and(EtcdRelease::lists_members_without_token);
+        let risks = facts.risks(has_open_member_list, self.serves_v2);
+        let risks = Vec::from_iter(risks.map(|risk| risk.to_string()));
+        if risks.is_empty() || self.has_consent {
+            return Ok(risks);
         }
-        Ok(())
+        Err(format!("{}. Then set ETCD_TAKEOVER_TO=etcd-rs on all members", risks.join(". Also, ")))
     }
 }
 
@@ -262,14 +271,30 @@ mod tests {
 
     #[test]
     fn authentication_needs_consent_only_if_clients_can_lose_a_call() {
-        let passes = |version, is_explicit, has_auth| {
-            let check = DataCheck::new(EtcdRelease::parse(version).unwrap(), is_explicit);
-            check.judge(EtcdFacts { has_auth, ..EtcdFacts::default() }).is_ok()
+        let passes = |version, has_consent, has_auth| {
+            let check = DataCheck::new(EtcdRelease::parse(version).unwrap(), false, has_consent);
+            check.accepted_risks(EtcdFacts { has_auth, ..EtcdFacts::default() }).is_ok()
         };
         assert!(!passes("3.5.16", false, true));
         assert!(
             passes("3.5.16", true, true) && passes("3.5.16", false, false) && passes("3.5.28", false, true)
         );
+    }
+
+    /// Regression: a takeover locked anonymous clients of the v2 API out, and revived keys that a rollback had left.
+    #[test]
+    fn v2_keys_need_consent_only_if_that_api_changes_for_its_clients() {
+        let passes = |facts, serves_v2, has_consent| {
+            let check = DataCheck::new(EtcdRelease::parse("3.5.28").unwrap(), serves_v2, has_consent);
+            check.accepted_risks(facts).is_ok()
+        };
+        let locked = EtcdFacts { has_auth: true, has_v2_data: true, ..EtcdFacts::default() };
+        for facts in [locked, EtcdFacts { has_left_v2_keys: true, ..EtcdFacts::default() }] {
+            assert!(!passes(facts, true, false));
+            assert!(passes(facts, true, true) && passes(facts, false, false));
+        }
+        assert!(passes(EtcdFacts { has_auth: false, ..locked }, true, false));
+        assert!(passes(EtcdFacts { has_v2_data: false, ..locked }, true, false));
     }
 
     #[test]

@@ -262,7 +262,7 @@ impl Start {
             }
             Err(why) => Err(why),
         };
-        let data_check = DataCheck::new(etcd.release, settings.is_explicit);
+        let data_check = DataCheck::new(etcd.release, config.enable_v2, settings.is_explicit);
         // With a later stage of this flag, etcd 3.5 does not start on keys in its v2 store.
         let has_v2_store = etcd.release.has_v2_store()
             && named_values("v2-deprecation").iter().all(|stage| stage == "not-yet");

@@ -39,8 +39,6 @@ const PROTOCOL_TIME: Duration = Duration::from_secs(10);
 const PATIENCE: Duration = Duration::from_secs(20);
 /// A member that follows a decision of the others also reports an obstacle, but only for some seconds.
 const OBSTACLE_AGE: Duration = Duration::from_secs(10);
-const OPEN_MEMBER_LIST: &str = "\nAfterwards a client needs a token to list the members. Patroni up to 4.1.0 loses its leader key, \
-                                unless it has `use_proxies: true`.";
 const LOST_HOST: &str = "If a host is lost for good, follow \"A lost host\" in migration.md.";
 const NEW_HOST: &str =
     "To add a new host to a switched cluster, follow \"After the switch\" in migration.md.";
@@ -171,12 +169,12 @@ impl Switch<'_> {
         let consequence = match (target, converting.is_empty()) {
             (Store::EtcdRs, _) => {
                 let seconds = states.iter().map(|state| state.report.member.pause_seconds).max().unwrap_or(0);
-                let has_open_list = states.iter().any(|state| state.report.member.has_open_member_list);
-                format!(
-                    "The members will restart. Then reads and writes pause for about {} s.{}",
-                    seconds.max(1),
-                    if has_open_list { OPEN_MEMBER_LIST } else { "" }
-                )
+                let pause = format!(
+                    "The members will restart. Then reads and writes pause for about {} s.",
+                    seconds.max(1)
+                );
+                let risks = BTreeSet::from_iter(states.iter().flat_map(|state| &state.report.member.risks));
+                risks.into_iter().fold(pause, |text, risk| format!("{text}\nYou also accept this: {risk}."))
             }
             (Store::Etcd, true) => "The members will restart. They have etcd's data, which stays.".to_owned(),
             (Store::Etcd, false) => {

@@ -65,7 +65,10 @@ wait_until is_ready 5
 finds m5 snapshot-count ETCD_MAX_TXN_OPS force-new-cluster '\[files\].*weak'
 wait_until is_ready 6
 "$REAL/etcdctl" --endpoints=127.0.0.16:2379 put a b && exit 1
-wait_until finds m6 'the alarm NOSPACE'
+# A full etcd is no obstacle, as in a takeover.
+sees_alarm() { check m6 | grep '^ADVICE .*the alarm NOSPACE'; }
+wait_until sees_alarm
+check m6
 
 # Regression: the check passed a restored member whose list describes another cluster, and etcd-rs then did not start.
 "$REAL/etcdctl" --endpoints=127.0.0.16:2379 snapshot save alone.db

@@ -163,6 +163,22 @@ switch to h1
 runs etcd 1
 ctl 1 put a back
 [ ! -e moved/data/member/previous ]
+
+# The question names each change for clients, and nothing restarts without an answer.
+ctl 1 user add root:secret
+says 'dry run' from --dry-run h1
+if grep 'You also accept' output; then exit 1; fi
+ctl 1 put __etcd_v2/left ''
+echo Environment=ETCD_ENABLE_V2=true >>$unit
+halt 1
+start 1
+ctl 1 auth enable
+wait_until says 'You also accept this: a rollback has left' from --dry-run h1
+if ctl 1 member list; then wait_until says 'You also accept this: .*Patroni' from --dry-run h1; elif grep Patroni output; then exit 1; fi
+process=$(<hosts/h1/pid)
+[[ $(etcd-rs-utl switch-from-etcd h1 </dev/null 2>&1) == *'You also accept'*'add --yes'* && $(<hosts/h1/pid) == "$process" ]]
+switch from h1
+runs etcd-rs 1
 halt 1
 
 # This member accepts none of its own certificates. Without --cert, the command could not see whether the member is back.

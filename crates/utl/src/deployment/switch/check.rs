@@ -58,9 +58,9 @@ pub(super) struct MemberFacts {
     pub(super) own: MemberRecord,
     pub(super) members: Vec<MemberRecord>,
     pub(super) has_v2_keys: bool,
-    /// Whether etcd lists its members without a token, although it has authentication.
+    /// The changes for clients that the operator accepts with the switch.
     #[serde(default)]
-    pub(super) has_open_member_list: bool,
+    pub(super) risks: Vec<String>,
     /// The estimated pause of writes.
     pub(super) pause_seconds: u64,
 }

@@ -80,7 +80,7 @@ async fn authentication_needs_consent_if_etcd_lists_its_members_without_a_token(
     member.stop("TERM").await;
     if is_open {
         start_as(Target::Real, &mut member, &[]).await;
-        logs(&member, "this etcd lists its members without a token").await;
+        logs(&member, "lists its members only with a token").await;
         member.stop("TERM").await;
     }
     start_as(Target::Binary, &mut member, if is_open { &[TO_ETCD_RS] } else { &[] }).await;
@@ -94,4 +94,79 @@ fn authentication_needs_consent_only_if_clients_lose_a_call() {
 #[test]
 fn authentication_needs_consent_only_if_clients_lose_a_call_with_old_etcd() {
     run_alone(authentication_needs_consent_if_etcd_lists_its_members_without_a_token());
+}
+
+/// The check of the running etcd advises, the offline conversion warns, and the takeover waits for consent, with these words.
+async fn all_warn(member: &mut Member, words: &str) {
+    let mut check = programs().utl();
+    check.args(["migrate-from-etcd", "--check"]).arg(member.data_dir());
+    let is_advice = |line: &str| line.starts_with("ADVICE") && line.contains(words);
+    eventually("the finding", async || {
+        text(&check.output().unwrap().stdout).lines().any(is_advice).then_some(())
+    })
+    .await;
+
+    member.stop("TERM").await;
+    let (_converted, mut command) = Member::migrating(&member.data_dir(), &[]);
+    let output = command.output().unwrap();
+    assert!(output.status.success() && text(&output.stderr).contains(words), "{output:?}");
+
+    set_image(member, &[]);
+    member.begin().await;
+    let is_held_back = |line: &str| line.contains("the takeover is held back") && line.contains(words);
+    eventually("the obstacle", async || log(member).lines().any(is_held_back).then_some(())).await;
+    serve_as(Target::Real, std::slice::from_ref(member)).await;
+    member.stop("TERM").await;
+    start_as(Target::Binary, member, &[TO_ETCD_RS]).await;
+}
+
+/// Regression: an unattended takeover locked the anonymous clients of the v2 API out.
+#[test]
+fn v2_keys_beside_v3_authentication_need_consent_with_old_etcd() {
+    if !Target::Real.is_before("3.6", "the v2 API") {
+        return;
+    }
+    run_alone(async {
+        let mut member = sole_member(&["--enable-v2"]).await;
+        member.launch().await;
+        crate::v2::ask(&member, "PUT", "/keys/open", "value=1").await;
+        Session::anonymous(&member).enable("root").await;
+        assert_eq!(Http::send(&member, "GET", "/v2/keys/open", &[], "").await.status, 200);
+        all_warn(&mut member, "refuses each client of the v2 API").await;
+        assert!(!log(&member).contains("the attempt has failed"));
+        assert_eq!(Http::send(&member, "GET", "/v2/keys/open", &[], "").await.status, 401);
+    });
+}
+
+/// Regression: v2 keys that clients had deleted since a rollback returned unasked.
+#[test]
+fn keys_that_a_rollback_has_left_need_consent_with_old_etcd() {
+    if !Target::Real.is_before("3.6", "the v2 API") {
+        return;
+    }
+    run_alone(async {
+        let mut member = sole_member(&["--enable-v2"]).await;
+        member.launch().await;
+        member.put("__etcd_v2/left", "").await;
+        all_warn(&mut member, "a rollback has left v3 keys").await;
+        assert_eq!(Http::send(&member, "GET", "/v2/keys/left", &[], "").await.status, 200);
+    });
+}
+
+/// etcd's format can take twice the space, so a full etcd is a reason for a takeover.
+#[test]
+fn the_alarm_nospace_holds_no_takeover_back_with_old_etcd() {
+    run_alone(async {
+        let mut member = sole_member(&[]).await;
+        member.launch().await;
+        let alarm = pb::AlarmRequest {
+            action: AlarmAction::Activate.into(),
+            member_id: ids(&member).await.1,
+            alarm: pb::AlarmType::Nospace.into(),
+        };
+        member.maintenance().alarm(alarm).await.unwrap();
+        member.stop("TERM").await;
+        start_as(Target::Binary, &mut member, &[]).await;
+        eventually("a write", async || member.kv().put(put("k", "v")).await.ok()).await;
+    });
 }

@@ -67,7 +67,7 @@ pub(super) async fn examine(
         |page: &str| serde_json::from_str::<Value>(page).is_ok_and(|json| json["health"] == "true");
     report.is_full = health.contains("NOSPACE") && says_true(&get("/health?exclude=NOSPACE").await);
     report.is_healthy = says_true(&health) || report.is_full;
-    if !says_true(&health) {
+    if !report.is_healthy {
         report.add(
             Problem,
             "health",

@@ -22,14 +22,11 @@ use super::{OTHER_WAYS, Report};
 const RECORDS_READ: usize = 50_000;
 
 #[derive(Debug, Default)]
-#[expect(clippy::struct_excessive_bools, reason = "they are independent findings")]
 struct Contents {
     facts: EtcdFacts,
     is_full: bool,
     has_patroni: bool,
     has_kubernetes: bool,
-    /// Whether the v3 history has v2 keys that an earlier rollback could not move.
-    has_old_v2_keys: bool,
 }
 
 pub(super) fn examine(config: &Config, metrics: Option<&MemberMetrics>, report: &mut Report) {
@@ -64,27 +61,19 @@ pub(super) fn examine(config: &Config, metrics: Option<&MemberMetrics>, report: 
     for Obstacle { check, cause, remedy } in contents.facts.obstacles() {
         report.add(Problem, check, cause, remedy);
     }
+    let has_open_member_list = release.is_none_or(EtcdRelease::lists_members_without_token);
+    for Obstacle { check, cause, remedy } in contents.facts.risks(has_open_member_list, config.enable_v2) {
+        report.add(Advice, check, cause, remedy);
+        report.member.risks.push(cause.to_owned());
+    }
     if contents.is_full {
-        report.add(
-            Problem,
-            "alarms",
-            "the alarm NOSPACE is raised",
-            "Remove its cause, and run `etcdctl alarm disarm`.",
-        );
+        let action = "etcd-rs keeps the alarm until a tenth of the quota is free.";
+        report.add(Advice, "alarms", "the alarm NOSPACE is raised", action);
     }
     let v2_root = metrics.map_or("", |metrics| &metrics.v2_root);
-    if report.member.has_v2_keys {
-        let action = if contents.facts.has_auth {
-            "Each v2 client then needs the credentials of a v3 user with a permission under __etcd_v2/; see docs/v2-api.md."
-        } else {
-            "They stay available, and also show under __etcd_v2/ in the v3 API."
-        };
+    if report.member.has_v2_keys && !contents.facts.has_auth {
+        let action = "They stay available, and also show under __etcd_v2/ in the v3 API.";
         report.add(Advice, "v2", "the store has keys of the v2 API", action);
-    }
-    if contents.has_old_v2_keys {
-        let text =
-            "an earlier rollback has left keys under __etcd_v2, which would return as keys of the v2 API";
-        report.add(Advice, "v2", text, "Check that you still want them.");
     }
     if contents.has_patroni || v2_root.contains("\"/service\"") {
         let action = "Run `patronictl pause` before the switch and `patronictl resume` after it, or enable failsafe_mode.";
@@ -105,12 +94,6 @@ pub(super) fn examine(config: &Config, metrics: Option<&MemberMetrics>, report: 
     {
         let text = format!("etcd-rs checks permissions as etcd 3.7 does, which is stricter than 3.{minor}");
         report.add(Advice, "auth", text, "Test old clients first.");
-    }
-    if contents.facts.has_auth && release.is_none_or(EtcdRelease::lists_members_without_token) {
-        report.member.has_open_member_list = true;
-        let text =
-            "Patroni up to 4.1.0 and RabbitMQ 4.2 list the members without a token, which etcd-rs refuses";
-        report.add(Advice, "auth", text, "For such a Patroni, set `use_proxies: true` in its etcd3 section.");
     }
 }
 
@@ -139,7 +122,7 @@ fn read(config: &Config, with_v2: bool) -> datadir::Result<Contents> {
         let Ok(Some(record)) = cursor.next_record() else { break };
         let KeyValue { key, value, .. } = KeyValue::decode(record.value).unwrap_or_default();
         contents.has_kubernetes |= key.starts_with(b"/registry/");
-        contents.has_old_v2_keys |= key.starts_with(b"__etcd_v2");
+        contents.facts.has_left_v2_keys |= key.starts_with(b"__etcd_v2/");
         contents.has_patroni |= value.starts_with(b"{\"conn_url\":");
     }
     Ok(contents)

@@ -23,6 +23,7 @@ use mvcc::Imported;
 use crate::error::{Error, Result};
 use crate::etcd_dir::{EtcdDir, ever_known};
 use crate::etcd_members::Members;
+use crate::takeover::etcd_facts::{ONLY_V2_AUTH, has_auth};
 use crate::{Founder, import, unfinished, v2_keys, verify};
 
 /// In place of a number of revisions, this lets the restored cluster [raise its revision](state::raise) by the clock, before
@@ -82,7 +83,8 @@ pub struct Restored {
 /// process is killed, the next call deletes them.
 ///
 /// # Errors
-/// A directory exists already, the file is damaged or not a snapshot, or a prefix matches no key.
+/// A directory exists already, the file is damaged or not a snapshot, a prefix matches no key, or only the v2 API has
+/// authentication.
 pub async fn restore(options: &RestoreOptions, founder: &Founder) -> Result<Restored> {
     unfinished::check_free(&options.data_dir, options.wal_dir.as_deref())?;
     if options.skip_hash_check {
@@ -93,6 +95,13 @@ pub async fn restore(options: &RestoreOptions, founder: &Founder) -> Result<Rest
     // A wrong hash is the cause of any other error.
     let check_hash = || if options.skip_hash_check { Ok(()) } else { verify::check_hash(&options.snapshot) };
     let reader = Reader::open(&options.snapshot).or_else(|error| check_hash().and(Err(error.into())))?;
+    let (v2_store, v2_error) =
+        if options.prefixes.is_empty() { v2_store(&options.snapshot) } else { (None, None) };
+    if v2_store.as_ref().is_some_and(v2::Replay::has_authentication) && !has_auth(&reader)? {
+        return Err(Error::DataDir(format!(
+            "{ONLY_V2_AUTH}. To restore only the v3 keys, copy the file out of its directory first"
+        )));
+    }
     let mut founder = founder.clone();
     founder.is_raise_due = options.bump_revision == Some(DEFAULT_REVISION_BUMP);
     let bump = options.bump_revision.filter(|_| !founder.is_raise_due);
@@ -104,8 +113,6 @@ pub async fn restore(options: &RestoreOptions, founder: &Founder) -> Result<Rest
                 let created = import::create(state, &reader, bump, &options.prefixes);
                 checking.join().unwrap_or_else(|panic| panic::resume_unwind(panic)).and(created)
             })?;
-            let (v2_store, v2_error) =
-                if options.prefixes.is_empty() { v2_store(&options.snapshot) } else { (None, None) };
             let (revision, keys) = match &v2_store {
                 Some(store) => v2_keys::add(store, founder.identity, Arc::clone(&backend) as _)?,
                 None => (revision, keys as u64),

@@ -50,7 +50,7 @@ const CORRUPT: Obstacle = Obstacle {
     remedy: "Replace the member that it names, and run `etcdctl alarm disarm`.",
 };
 
-const ONLY_V2_AUTH: Obstacle = Obstacle {
+pub(crate) const ONLY_V2_AUTH: Obstacle = Obstacle {
     check: "auth",
     cause: "only etcd's v2 API has authentication, so any client of the v3 API could read and change the v2 keys",
     remedy: "Create the same users in the v3 API and enable its authentication, or turn the v2 authentication off.",
@@ -102,7 +102,7 @@ impl EtcdFacts {
     }
 
     /// The facts that a v2 store alone shows.
-    pub(crate) fn of_v2_store(v2: &v2::Replay) -> Self {
+    fn of_v2_store(v2: &v2::Replay) -> Self {
         Self { has_v2_auth: v2.has_authentication(), has_v2_data: !v2.is_empty(), ..Self::default() }
     }
 

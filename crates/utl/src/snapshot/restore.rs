@@ -23,7 +23,8 @@ pub(crate) static COMMAND: Command = Command {
     usage: "<filename or data directory> [options]",
     short: "Creates the data directory of a member from a snapshot",
     long: "The snapshot is of etcd-rs or etcd 3. With --skip-hash-check it can also be member/snap/db of a stopped etcd.\n\
-           The keys of the v2 API are then restored from the other files of that data directory.\n\
+           The keys of the v2 API are then restored from the other files of that data directory. If only that API has\n\
+           authentication, the command fails, because any v3 client could read them.\n\
            The data directory of a stopped etcd-rs is also accepted, as is its member/snap/db. It is not changed.\n\
            Before the cluster serves, it raises the revision to the milliseconds since 2026, or by a billion if it is past\n\
            that, and compacts the history. So clients that have seen later writes list again.\n\

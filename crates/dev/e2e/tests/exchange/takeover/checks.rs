@@ -66,6 +66,16 @@ fn users_only_in_the_v2_api_hold_a_takeover_back_with_old_etcd() {
         }
         all_refuse(&mut member, "only etcd's v2 API has authentication").await;
         member.serves().await;
+        member.stop("TERM").await;
+        let database = member.data_dir().join("member/snap/db");
+        let (refused, output) = Member::restored(Target::Binary, &database, &["--skip-hash-check"]);
+        assert!(text(&output.stderr).contains("only etcd's v2 API has authentication"), "{output:?}");
+        assert!(!output.status.success() && !refused.data_dir().join("member").exists());
+        let copy = member.scratch().join("db");
+        fs::copy(database, &copy).unwrap();
+        succeeded(&Member::restored(Target::Binary, &copy, &["--skip-hash-check"]).1);
+
+        member.launch().await;
         Session::anonymous(&member).enable("root").await;
         serve_as(Target::Binary, &[member]).await;
     });

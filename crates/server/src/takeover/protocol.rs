@@ -457,7 +457,7 @@ impl Protocol {
             return Ok(Some(Action::Swap));
         }
         if stage == Stage::Converted {
-            compare(self.status.id, &attempt.digests, &self.names)?;
+            compare(&self.status, &attempt.digests, &self.names)?;
         }
         if let Some(why) = &attempt.failure {
             return Err(why.clone());
@@ -555,21 +555,20 @@ fn plan(members: &BTreeSet<u64>, reports: &BTreeMap<u64, Report>, names: &Names)
     Ok(plan)
 }
 
-fn compare(own: u64, digests: &BTreeMap<u64, Digest>, names: &Names) -> Result<(), String> {
-    let ours = &digests[&own];
+fn compare(own: &Status, digests: &BTreeMap<u64, Digest>, names: &Names) -> Result<(), String> {
+    let ours = &digests[&own.id];
     let Some((id, theirs)) = digests.iter().find(|(_, theirs)| *theirs != ours) else { return Ok(()) };
     let parts: BTreeSet<&str> = ours.keys().chain(theirs.keys()).map(String::as_str).collect();
     let parts: Vec<&str> = parts.into_iter().filter(|part| ours.get(*part) != theirs.get(*part)).collect();
-    // Only a rollback has these parts. All members convert the same snapshot there, so their programs differ.
-    let remedy =
-        if parts.iter().all(|part| ["v2 keys", "alarms"].contains(part)) && ours.contains_key("cluster id") {
-            "Run one release of etcd-rs and of etcd on all members, with the same --v2-deprecation"
-        } else {
-            "Replace the member that differs from the majority"
-        };
+    // In a rollback all members convert the same snapshot, so their binaries or settings differ.
+    let remedy = if own.is_rollback {
+        "Run one release of etcd-rs and of etcd on all members, with the same --v2-deprecation"
+    } else {
+        "Replace the member that differs from the majority"
+    };
     Err(format!(
         "the data of members {} and {} differs ({}). {remedy}",
-        names.one(own),
+        names.one(own.id),
         names.one(*id),
         parts.join(", ")
     ))

@@ -83,16 +83,18 @@ pub(crate) fn run() -> Option<ExitCode> {
             }
         }
     });
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let outcome = runtime.map_err(|error| error.to_string()).and_then(|runtime| {
-        let outcome = runtime.block_on(running);
-        runtime.shutdown_background();
-        outcome
-    });
+    let outcome = run_until_exit(running).map_err(|error| error.to_string()).flatten();
     Some(outcome.unwrap_or_else(|error| {
         tracing::error!(error, "cannot start this member");
         ExitCode::FAILURE
     }))
+}
+
+/// Runs the future on a runtime that is never shut down. An abandoned conversion still uses the runtime's timers and sockets
+/// on its own thread, and would panic.
+fn run_until_exit<T>(future: impl Future<Output = T>) -> std::io::Result<T> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    Ok(std::mem::ManuallyDrop::new(runtime).block_on(future))
 }
 
 struct Start {
@@ -343,5 +345,33 @@ async fn only_etcd(etcd: &Etcd, reason: &str) -> Outcome {
         if let Ok(status) = tokio::time::timeout(REMINDER, child.ended()).await {
             return Ok(child.exit_like(status));
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc;
+
+    use futures_util::FutureExt as _;
+
+    use super::*;
+
+    /// Regression: process 1 got SIGTERM during a conversion, and the conversion panicked at its next timer.
+    #[test]
+    fn abandoned_work_can_still_use_a_timer() {
+        let (resume, resumed) = mpsc::channel();
+        let (finish, finished) = mpsc::channel();
+        let abandon = async {
+            let (start, started) = tokio::sync::oneshot::channel();
+            drop(tokio::task::spawn_blocking(move || {
+                start.send(()).unwrap();
+                resumed.recv().unwrap();
+                finish.send(tokio::time::sleep(REMINDER).now_or_never()).unwrap();
+            }));
+            started.await.unwrap();
+        };
+        run_until_exit(abandon).unwrap();
+        resume.send(()).unwrap();
+        assert_eq!(finished.recv(), Ok(None));
     }
 }

@@ -143,7 +143,7 @@ pub(super) struct DataCheck {
     release: Option<EtcdRelease>,
     serves_v2: bool,
     /// Whether the operator has accepted the risks.
-    has_consent: bool,
+    pub(super) has_consent: bool,
     /// The result of the last successful read.
     facts: EtcdFacts,
     /// The facts of the database alone, if that read has passed. The v2 store takes a replay of the log, so it is not read

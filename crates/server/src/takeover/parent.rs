@@ -64,6 +64,17 @@ pub(super) struct Setup {
     pub(super) stays_etcd: bool,
 }
 
+impl Setup {
+    /// The setting that the other members need.
+    const fn wanted_variable(&self) -> &'static str {
+        match (self.target, self.data_check.has_consent) {
+            (Store::Etcd, _) => "ETCD_TAKEOVER_TO=etcd",
+            (Store::EtcdRs, true) => "ETCD_TAKEOVER_TO=etcd-rs",
+            (Store::EtcdRs, false) => "no ETCD_TAKEOVER_TO=etcd",
+        }
+    }
+}
+
 /// Why no takeover begins: an obstacle of this member, and what it waits for.
 type Reason = (Option<String>, Option<Wait>);
 
@@ -521,7 +532,14 @@ impl Parent {
             (Some(reason), _) => held_back(target, reason),
             (None, Some(Wait::Delay(due))) => {
                 let in_seconds = due.saturating_sub(now).as_secs();
-                tracing::warn!(in_seconds, "all members are ready, and the {change} begins after the delay");
+                let doubt = match self.protocol.may_begin_early() {
+                    true => ", or earlier if another member has a shorter one",
+                    false => "",
+                };
+                tracing::warn!(
+                    in_seconds,
+                    "all members are ready, and the {change} begins after the delay{doubt}"
+                );
             }
             (None, Some(wait @ Wait::Restart)) => held_back(target, &self.describe(wait)),
             (None, Some(wait)) => tracing::warn!(reason = self.describe(wait), "the {change} waits"),
@@ -537,8 +555,10 @@ impl Parent {
                 "all members must be voters that have started, and one must list them".to_owned()
             }
             Wait::Ready(ids) => format!(
-                "these members are not known to be ready: {}. Start them with the same binary and variables. If they have those, read their logs and restart them",
-                names.list(ids.iter().copied())
+                "these members are not known to be ready: {}. Start them with the same binary, ETCD_TAKEOVER_FROM and \
+                 {}. If they have those, read their logs and restart them",
+                names.list(ids.iter().copied()),
+                self.setup.wanted_variable()
             ),
             Wait::Answers(ids) => {
                 format!(

@@ -47,7 +47,7 @@ const LINGER: Duration = Duration::from_millis(300);
 /// The time between the roll calls of two members. It outlasts the stop of a child, so that only one child is down.
 const CALL_GAP: Duration = Duration::from_secs(10);
 const ROLL_CALL: Duration = Duration::from_secs(3);
-/// Each roll call stops a child, so a process makes only a few.
+/// Each roll call stops a child, so a member makes only a few until any member restarts.
 const CALLS_MAX: u32 = 3;
 /// A member counts as down if its last answer is older.
 const ANSWER_AGE_MAX: Duration = Duration::from_secs(1);
@@ -132,7 +132,6 @@ struct Attempt {
 #[derive(Debug)]
 pub(super) struct Protocol {
     status: Status,
-    delay: Duration,
     /// The longest time for one stage of an attempt.
     pub(super) stage_max: Duration,
     pub(super) names: Names,
@@ -151,6 +150,8 @@ pub(super) struct Protocol {
     answered: BTreeMap<u64, Duration>,
     /// When each member has first exchanged a status with this process.
     met: BTreeMap<u64, Duration>,
+    /// The delay that each member has last sent.
+    delays: BTreeMap<u64, Duration>,
     calls_left: u32,
     /// A member takes part in each attempt only once.
     joined: BTreeSet<u64>,
@@ -161,8 +162,7 @@ impl Protocol {
     /// A member that starts on its old data. `status` has its ids and its first stage.
     pub(super) fn new(status: Status, delay: Duration, prepared: Option<Prepared>) -> Self {
         Self {
-            status,
-            delay,
+            status: Status { delay: Some(delay), ..status },
             stage_max: Duration::from_secs(60),
             names: Names::default(),
             members: None,
@@ -174,6 +174,7 @@ impl Protocol {
             ready_since: None,
             answered: BTreeMap::new(),
             met: BTreeMap::new(),
+            delays: BTreeMap::new(),
             calls_left: CALLS_MAX,
             joined: BTreeSet::new(),
             attempt: Attempt::default(),
@@ -219,11 +220,16 @@ impl Protocol {
         if self.met.len().max(self.status.ready.len()) >= IDS_MAX {
             let is_member = |id: &u64| self.members.as_ref().is_some_and(|members| members.contains(id));
             self.met.retain(|id, _| is_member(id));
+            self.delays.retain(|id, _| is_member(id));
             self.status.ready.retain(|id| is_member(id) || *id == self.status.id);
         }
         self.met.entry(peer.id).or_insert(now);
+        self.delays.remove(&peer.id);
+        self.delays.extend(peer.delay.map(|delay| (peer.id, delay)));
         if peer.stage == Stage::Greeting {
             self.ready_since = None;
+            // A restart allows another attempt. The first member calls it, so that it begins when all logs say.
+            self.calls_left = CALLS_MAX;
         }
         if [peer.stage, self.status.stage].contains(&Stage::Greeting) && self.status.stage < Stage::Calling {
             let own = self.status.id;
@@ -233,11 +239,23 @@ impl Protocol {
         if self.status.is_in(peer.attempt) && self.status.members.contains(&peer.id) {
             if peer.is_in(self.status.attempt) {
                 self.attempt.heard.insert(peer.id, now);
-            } else {
-                let why = format!("member {} has given up; see its log", self.names.one(peer.id));
-                self.attempt.failure.get_or_insert(why);
+            } else if self.attempt.failure.is_none() {
+                let name = self.names.one(peer.id);
+                self.attempt.failure = Some(match peer.lost {
+                    Some(id) if id == self.status.id => {
+                        format!("member {name} gets no answer from this member")
+                    }
+                    Some(id) => self.lose(id),
+                    None => format!("member {name} has given up; see its log"),
+                });
             }
         }
+    }
+
+    /// Notes the cause of the failure for the other members, and returns it for the log.
+    fn lose(&mut self, id: u64) -> String {
+        self.status.lost = Some(id);
+        format!("member {} does not answer", self.names.one(id))
     }
 
     /// Takes the response at the URL of member `id`. `asked` is the status that this member has sent in the request.
@@ -388,7 +406,7 @@ impl Protocol {
             return Some(Wait::Restart);
         }
         let earlier = members.range(..self.status.id).map(|_| CALL_GAP).sum();
-        let due = self.ready_since.unwrap_or(now).saturating_add(self.delay);
+        let due = self.ready_since.unwrap_or(now).saturating_add(self.delay());
         if now < due.saturating_add(earlier) {
             return Some(Wait::Delay(due));
         }
@@ -402,6 +420,17 @@ impl Protocol {
     pub(super) fn overdue_votes(&self, now: Duration) -> Option<String> {
         let missing = || self.names.list(self.others().filter(|id| !self.attempt.votes.contains_key(id)));
         (now >= self.since? + SILENCE_MAX).then(missing)
+    }
+
+    /// Whether a member may call the roll before the longest delay has ended.
+    pub(super) fn may_begin_early(&self) -> bool {
+        self.members.iter().flatten().any(|id| *id != self.status.id && !self.delays.contains_key(id))
+    }
+
+    /// The longest delay of all members. A member still answers an earlier roll call, because a refusal would waste the caller's stop.
+    fn delay(&self) -> Duration {
+        let delays = self.members.iter().flatten().filter_map(|id| self.delays.get(id).copied());
+        delays.chain(self.status.delay).max().unwrap_or_default()
     }
 
     fn have_all_returned(&self) -> bool {
@@ -436,6 +465,7 @@ impl Protocol {
     fn join(&mut self, attempt: u64, caller: u64, stage: Stage) {
         self.joined.insert(attempt);
         self.returned.clear();
+        self.status.lost = None;
         (self.status.attempt, self.status.members) = (attempt, self.members.clone().unwrap_or_default());
         self.attempt = Attempt { caller, ..Attempt::default() };
         self.enter(stage);
@@ -472,8 +502,9 @@ impl Protocol {
             self.enter(Stage::Converting);
             return Ok(Some(Action::Convert(plan)));
         }
-        match self.others().find(|id| self.is_silent(*id, since, now)) {
-            Some(id) => Err(format!("member {} does not answer", self.names.one(id))),
+        let silent = self.others().find(|id| self.is_silent(*id, since, now));
+        match silent {
+            Some(id) => Err(self.lose(id)),
             None if now >= since + self.stage_max => {
                 Err(format!("a step has taken more than {} seconds", self.stage_max.as_secs()))
             }

@@ -1,6 +1,7 @@
 //! What the members of a takeover tell each other. A request and its response are both a [`Status`] in JSON.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -59,11 +60,15 @@ pub(super) struct Status {
     pub(super) finished: u64,
     /// The members that would answer a roll call, as far as this one knows. It lists itself only if it would.
     pub(super) ready: BTreeSet<u64>,
+    /// The member's own delay. Members of 0.2.0 send none, and wait only for their own.
+    pub(super) delay: Option<Duration>,
     pub(super) stage: Stage,
     /// The current or the last attempt, or 0.
     pub(super) attempt: u64,
     /// The members of that attempt.
     pub(super) members: BTreeSet<u64>,
+    /// The member whose silence has ended that attempt.
+    pub(super) lost: Option<u64>,
     pub(super) report: Option<Report>,
     pub(super) digest: Option<Digest>,
 }

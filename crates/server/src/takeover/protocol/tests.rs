@@ -83,6 +83,67 @@ fn a_failed_roll_call_forgets_the_absent_member() {
     assert_eq!(protocol.wait(3 * DELAY), Some(Wait::Ready(BTreeSet::from([3]))));
 }
 
+/// Regression: the shortest delay counted, while the other members announced their own.
+#[test]
+fn the_longest_delay_of_the_present_members_counts() {
+    let mut protocol = greeted();
+    let greet = |protocol: &mut Protocol, id, delay| {
+        protocol.told(&Status { delay: Some(delay), ..status(id, Stage::Greeting) }, Duration::ZERO);
+        protocol.wait(Duration::ZERO)
+    };
+    assert_eq!(greet(&mut protocol, 2, 2 * DELAY), Some(Wait::Delay(2 * DELAY)));
+    assert!(protocol.may_begin_early(), "member 3 has sent no delay");
+    assert_eq!(greet(&mut protocol, 3, DELAY / 2), Some(Wait::Delay(2 * DELAY)));
+    assert!(!protocol.may_begin_early());
+    assert_eq!(greet(&mut protocol, 2, DELAY / 2), Some(Wait::Delay(DELAY)));
+    assert_eq!(greet(&mut protocol, 9, 2 * DELAY), Some(Wait::Delay(DELAY)));
+}
+
+/// Member 1 of three, which has stopped for attempt 7 at the end of the delay.
+fn stopping() -> Protocol {
+    let mut protocol = greeted();
+    next_with(&mut protocol, &[2, 3], DELAY).unwrap();
+    for id in [2, 3] {
+        protocol.told(&Status { attempt: 7, ..status(id, Stage::Present) }, DELAY);
+    }
+    assert_eq!(protocol.next(DELAY, 8), Some(Action::Stop));
+    assert_eq!(protocol.next(DELAY, 8), None);
+    protocol
+}
+
+/// Regression: a member blamed the healthy peer that had noticed the loss first.
+#[test]
+fn a_failed_attempt_names_the_lost_member() {
+    let failure = |why: &str| Some(Action::Serve(Some(why.to_owned())));
+    let mut first = stopping();
+    first.told(&Status { attempt: 7, ..status(3, Stage::Stopped) }, 2 * DELAY);
+    assert_eq!(first.next(2 * DELAY, 8), failure("member 2 does not answer"));
+    assert_eq!(first.status().lost, Some(2));
+    for (lost, why) in [
+        (Some(2), "member 2 does not answer"),
+        (Some(1), "member 3 gets no answer from this member"),
+        (None, "member 3 has given up; see its log"),
+    ] {
+        let mut later = stopping();
+        later.told(&Status { attempt: 7, lost, ..status(3, Stage::Serving) }, DELAY);
+        assert_eq!(later.next(DELAY, 8), failure(why));
+    }
+}
+
+/// Regression: only the restarted member called again, at its late turn, and the others advised a further restart.
+#[test]
+fn after_a_failure_the_restart_of_any_member_lets_the_first_one_call() {
+    let mut protocol = stopping();
+    protocol.read(Err("unreadable".to_owned()));
+    protocol.next(DELAY, 8).unwrap();
+    protocol.told(&status(3, Stage::Serving), DELAY);
+    assert_eq!(protocol.wait(DELAY), Some(Wait::Restart));
+    protocol.told(&status(3, Stage::Greeting), DELAY);
+    assert_eq!(protocol.next(DELAY, 8), None);
+    assert_eq!(protocol.wait(DELAY), Some(Wait::Delay(2 * DELAY)));
+    assert_eq!(next_with(&mut protocol, &[2, 3], 2 * DELAY), Some(Action::Call));
+}
+
 #[test]
 fn a_conversion_is_discarded_only_after_all_members_have_run_the_old_program_again() {
     let prepared = Some(Prepared { attempt: 5, log_end: (1, 1) });

@@ -256,6 +256,7 @@ fn new_machines_roll_back() {
         members[1].launch().await;
         eventually("the promotion", async || members[0].cluster().member_promote(promotion).await.ok()).await;
         logs(&members[1], &format!("not known to be ready: m0 ({old_id:x})")).await;
+        logs(&members[1], "and ETCD_TAKEOVER_TO=etcd.").await;
         // The response may be lost in the rollback.
         drop(members[1].cluster().member_remove(pb::MemberRemoveRequest { id: old_id }).await);
         serve_as(Target::Real, &members[1..]).await;

@@ -136,6 +136,20 @@ impl Layout {
         Record::read(&self.member().join(FINISHED)).ok().flatten()
     }
 
+    /// Records a rollback in the directory of an etcd that has joined its cluster afterwards.
+    ///
+    /// # Errors
+    /// Writing failed.
+    pub fn adopt_rollback(&self, record: &Record) -> Result<()> {
+        let path = self.member().join(FINISHED);
+        let part = path.with_extension("part");
+        let write = || {
+            fs::write(&part, record.encode())?;
+            durable::publish(&File::open(&part)?, &part, &path)
+        };
+        write().map_err(failed("write", &path))
+    }
+
     /// The record of a complete conversion that is not in use, if there is a readable one.
     #[must_use]
     pub fn prepared(&self) -> Option<Record> {

@@ -60,8 +60,8 @@ pub(super) struct Setup {
     pub(super) data_check: DataCheck,
     /// Whether the etcd of a rollback accepts keys in its v2 store.
     pub(super) has_v2_store: bool,
-    /// Whether a rollback has created the data, and the operator has not asked for another takeover.
-    pub(super) stays_etcd: bool,
+    /// Whether a rollback of this cluster is final, because the operator has not asked for another takeover.
+    pub(super) keeps_rollback: bool,
 }
 
 impl Setup {
@@ -107,8 +107,8 @@ pub(super) struct Parent {
     ahead: Option<(u64, Instant)>,
     /// Why the last attempt has failed.
     failure: String,
-    /// Whether a rollback has created the data, and etcd has not served it in this process yet.
-    awaits_etcd: bool,
+    /// Whether this process has seen etcd serve after a rollback.
+    is_rollback_complete: bool,
     /// When etcd-rs has failed as the child, unless it has been started since.
     failed: Option<Instant>,
     /// The last reason that was logged, and when.
@@ -123,7 +123,7 @@ impl Parent {
         let (sender, events) = mpsc::channel(EVENTS_MAX);
         Self {
             shared: Shared { status: status.subscribe(), events: sender, offered: Arc::default() },
-            awaits_etcd: setup.target == Store::EtcdRs && setup.layout.finished().is_some(),
+            is_rollback_complete: false,
             setup,
             protocol,
             child,
@@ -223,6 +223,15 @@ impl Parent {
         self.protocol.status().stage
     }
 
+    /// Whether a rollback has created this cluster of etcd.
+    fn is_rolled_back(&self) -> bool {
+        self.setup.target == Store::EtcdRs && self.protocol.status().finished != 0
+    }
+
+    fn stays_etcd(&self) -> bool {
+        self.is_rolled_back() && self.setup.keeps_rollback
+    }
+
     fn publish(&self) {
         if **self.status.borrow() != *self.protocol.status() {
             self.status.send_replace(Arc::new(self.protocol.status().clone()));
@@ -240,7 +249,8 @@ impl Parent {
             self.obstacle = checked.and_then(check_data).err();
             self.next_check = Instant::now() + OBSTACLE_CHECK;
         }
-        self.protocol.set_ready(self.obstacle.is_none() && self.work.is_empty() && !self.child.is_ending);
+        let is_idle = self.work.is_empty() && !self.child.is_ending;
+        self.protocol.set_ready(is_idle && self.obstacle.is_none() && !self.stays_etcd());
     }
 
     fn poll_members(&mut self) {
@@ -286,7 +296,8 @@ impl Parent {
                     .set_members(are_voters.then(|| members.iter().map(|member| member.id).collect()));
                 // A restored member has no client URLs until its etcd has committed them with a quorum.
                 let own = self.protocol.status().id;
-                if self.awaits_etcd
+                if self.is_rolled_back()
+                    && !self.is_rollback_complete
                     && members.iter().any(|member| member.id == own && !member.client_urls.is_empty())
                 {
                     self.complete_rollback();
@@ -303,13 +314,21 @@ impl Parent {
 
     /// The old image may follow, so this is the last chance to remove the data of etcd-rs.
     fn complete_rollback(&mut self) {
-        self.awaits_etcd = false;
+        self.is_rollback_complete = true;
+        // Otherwise the replacement of all machines would begin a second takeover.
+        if self.setup.layout.finished().is_none() {
+            let record =
+                Record { attempt: self.protocol.status().finished, target: Store::Etcd, ..self.new_record() };
+            if let Err(error) = self.setup.layout.adopt_rollback(&record) {
+                tracing::warn!(%error, "cannot record that this cluster was rolled back");
+            }
+        }
         match self.setup.layout.remove_old_copies() {
             Ok(paths) if paths.is_empty() => {}
             Ok(paths) => tracing::warn!(?paths, "etcd serves, so the superseded data of etcd-rs was removed"),
             Err(error) => tracing::warn!(%error, "cannot remove the superseded data of etcd-rs"),
         }
-        if self.setup.stays_etcd {
+        if self.stays_etcd() {
             tracing::warn!(
                 "the rollback is complete; put the old image back, or set ETCD_TAKEOVER_TO=etcd-rs to take over again"
             );
@@ -421,22 +440,26 @@ impl Parent {
         }
     }
 
-    fn convert(&mut self, plan: Plan) {
+    /// The record of the current attempt.
+    fn new_record(&self) -> Record {
         let status = self.protocol.status();
-        let record = Record {
+        Record {
             attempt: status.attempt,
             target: self.setup.target,
             member_id: status.id,
             cluster_id: status.cluster_id,
             new_cluster_id: status.cluster_id,
-            log_end: status.report.as_ref().expect("a member reports before it converts").log_end,
+            log_end: status.report.as_ref().map_or((0, 0), |report| report.log_end),
             members: self.setup.members.clone(),
-        };
+        }
+    }
+
+    fn convert(&mut self, plan: Plan) {
         let conversion = Conversion {
             layout: self.setup.layout.clone(),
             work: self.work_dir.clone(),
             plan,
-            record,
+            record: self.new_record(),
             restore_tool: self.setup.restore_tool.clone().unwrap_or_default(),
             data_check: self.setup.data_check,
             has_v2_store: self.setup.has_v2_store,
@@ -512,7 +535,7 @@ impl Parent {
             (Stage::Serving, Some((id, since))) if since.elapsed() >= MIXTURE_MAX => {
                 (Some(stranded(&self.protocol.names.one(id), target)), None)
             }
-            (Stage::Serving, None) if self.setup.stays_etcd => return,
+            (Stage::Serving, None) if self.stays_etcd() => return,
             (Stage::Serving, None) if self.obstacle.is_some() => (self.obstacle.clone(), None),
             (Stage::Serving, None) => (None, self.protocol.wait(now)),
             _ => return,

@@ -224,6 +224,9 @@ impl Protocol {
             self.status.ready.retain(|id| is_member(id) || *id == self.status.id);
         }
         self.met.entry(peer.id).or_insert(now);
+        if self.status.finished == 0 && !self.status.is_rollback {
+            self.status.finished = peer.finished;
+        }
         self.delays.remove(&peer.id);
         self.delays.extend(peer.delay.map(|delay| (peer.id, delay)));
         if peer.stage == Stage::Greeting {

@@ -255,9 +255,9 @@ impl Start {
         let Self { settings, config, layout } = self;
         let Known { id, cluster_id, members, stage } = known;
         let is_rolled_back = target == Store::EtcdRs && layout.finished().is_some();
-        let stays_etcd = is_rolled_back && (settings.target == Ok(Store::Etcd) || !settings.is_explicit);
+        let keeps_rollback = settings.target == Ok(Store::Etcd) || !settings.is_explicit;
         let restore_tool = match settings.target {
-            _ if stays_etcd => Err("a rollback has created the data".to_owned()),
+            _ if is_rolled_back && keeps_rollback => Err("a rollback has created the data".to_owned()),
             Ok(wanted) if wanted == target => obstacles::at_start(&config, &layout, etcd, target).await,
             Ok(wanted) => {
                 Err(format!("ETCD_TAKEOVER_TO is {wanted}. Without the variable, {target} takes over"))
@@ -290,7 +290,7 @@ impl Start {
                 restore_tool,
                 data_check,
                 has_v2_store,
-                stays_etcd,
+                keeps_rollback,
             },
             protocol,
             child,
@@ -321,7 +321,7 @@ impl Start {
             restore_tool: Err(String::new()),
             data_check: DataCheck::default(),
             has_v2_store: false,
-            stays_etcd: false,
+            keeps_rollback: false,
         };
         Ok(Parent::new(setup, protocol, child).run().await)
     }

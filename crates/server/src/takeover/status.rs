@@ -56,7 +56,7 @@ pub(super) struct Status {
     pub(super) cluster_id: u64,
     /// Whether the old data belongs to etcd-rs.
     pub(super) is_rollback: bool,
-    /// The attempt that has created the old data, or 0.
+    /// The attempt that has created the old data, or 0. A member of etcd that has joined later learns it from the others.
     pub(super) finished: u64,
     /// The members that would answer a roll call, as far as this one knows. It lists itself only if it would.
     pub(super) ready: BTreeSet<u64>,

@@ -237,29 +237,56 @@ fn the_v2_store_goes_back_and_a_second_takeover_has_only_its_present_keys_with_o
     });
 }
 
-/// Regression: a member that started empty dropped its variables, and logged nothing about that.
+/// Adds a new member as Cluster API does.
+async fn join(members: &mut [Member], number: usize, flags: &[String], variables: &[&str]) {
+    let request = pb::MemberAddRequest { peer_ur_ls: vec![peer_url(flags).to_owned()], is_learner: true };
+    let mut cluster = members[number - 1].cluster();
+    let added = eventually("the addition", async || cluster.member_add(request.clone()).await.ok()).await;
+    let promotion = pb::MemberPromoteRequest { id: added.into_inner().member.unwrap().id };
+    set_image(&mut members[number], variables);
+    members[number].launch().await;
+    eventually("the promotion", async || cluster.member_promote(promotion).await.ok()).await;
+}
+
+/// Regression: a member that started empty dropped its variables, and logged nothing about that. After the rollback, further
+/// new machines began a second takeover.
 #[test]
-fn new_machines_roll_back() {
+fn new_machines_roll_back_and_later_ones_stay_etcd() {
     run_alone(async {
-        let (mut members, flags): (Vec<Member>, Vec<_>) = cluster(2, 1, "http").into_iter().unzip();
+        let (mut members, flags): (Vec<Member>, Vec<_>) = cluster(3, 1, "http").into_iter().unzip();
         members[0].launch().await;
         members[0].put("k", "v").await;
         members[0].stop("TERM").await;
         start_as(Target::Binary, &mut members[0], &[]).await;
         let old_id = ids(&members[0]).await.1;
-        let request =
-            pb::MemberAddRequest { peer_ur_ls: vec![peer_url(&flags[1]).to_owned()], is_learner: true };
-        let added =
-            eventually("the addition", async || members[0].cluster().member_add(request.clone()).await.ok());
-        let promotion = pb::MemberPromoteRequest { id: added.await.into_inner().member.unwrap().id };
-        set_image(&mut members[1], &[TO_ETCD]);
-        members[1].launch().await;
-        eventually("the promotion", async || members[0].cluster().member_promote(promotion).await.ok()).await;
+        join(&mut members, 1, &flags[1], &[TO_ETCD]).await;
         logs(&members[1], &format!("not known to be ready: m0 ({old_id:x})")).await;
         logs(&members[1], "and ETCD_TAKEOVER_TO=etcd.").await;
         // The response may be lost in the rollback.
         drop(members[1].cluster().member_remove(pb::MemberRemoveRequest { id: old_id }).await);
-        serve_as(Target::Real, &members[1..]).await;
+        serve_as(Target::Real, &members[1..2]).await;
         assert_eq!(members[1].get("k").await.unwrap().value, "v");
+
+        let id = ids(&members[1]).await.1;
+        members[2].add_flags([format!(
+            "--initial-cluster=m1={},m2={}",
+            peer_url(&flags[1]),
+            peer_url(&flags[2])
+        )]);
+        join(&mut members, 2, &flags[2], &[]).await;
+        logs(&members[2], "the rollback is complete").await;
+        eventually("the removal", async || {
+            drop(members[2].cluster().member_remove(pb::MemberRemoveRequest { id }).await);
+            let listed = members[2].cluster().member_list(pb::MemberListRequest::default()).await.ok()?;
+            (listed.into_inner().members.len() == 1).then_some(())
+        })
+        .await;
+        let last = &mut members[2];
+        replace(last, &[]).await;
+        let completions = || log(last).matches("the rollback is complete").count();
+        eventually("the refusal", async || (completions() > 1).then_some(())).await;
+        assert!(!log(last).contains("all members are ready"));
+        last.stop("TERM").await;
+        start_as(Target::Binary, last, &[TO_ETCD_RS]).await;
     });
 }

@@ -115,6 +115,15 @@ impl Child {
         }
     }
 
+    /// Starts this binary again in the same process, after the child has stopped.
+    pub(super) async fn restart_parent(mut self) -> ExitCode {
+        // The new program would not see a signal that has arrived meanwhile.
+        if let Ok(status) = tokio::time::timeout(Duration::from_millis(1), self.ended()).await {
+            return self.exit_like(status);
+        }
+        restart(&[])
+    }
+
     /// Ends this process as the child has ended, so that a supervisor sees no difference.
     pub(super) fn exit_like(&self, status: ExitStatus) -> ExitCode {
         logging::flush();

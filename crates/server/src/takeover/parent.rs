@@ -14,7 +14,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::child::{self, Child};
+use super::child::Child;
 use super::conversion::{Conversion, Converted, Lock, OldData};
 use super::names::{self, Names};
 use super::obstacles::{self, DataCheck};
@@ -517,12 +517,8 @@ impl Parent {
     }
 
     async fn restart(mut self) -> ExitCode {
-        // The new program would not see a signal that has arrived meanwhile.
-        if let Ok(status) = tokio::time::timeout(Duration::from_millis(1), self.child.ended()).await {
-            return self.child.exit_like(status);
-        }
         self.ports.close().await;
-        child::restart(&[])
+        self.child.restart_parent().await
     }
 
     /// Logs what this member waits for, when that changes, and once a minute.

@@ -145,6 +145,9 @@ impl Start {
             if wants_etcd_rs && (has_etcd_rs || running.is_empty()) {
                 return Ok(as_ordinary_member());
             }
+            if self.config.auto_join && self.settings.target == Ok(Store::Etcd) && has_etcd_rs {
+                return Box::pin(self.join_first(&Peers(security.dial))).await;
+            }
             if has_etcd_rs {
                 running.retain(|peer| peer.store == Store::EtcdRs);
                 let known = self.know_empty(running);
@@ -187,10 +190,36 @@ impl Start {
         Ok(Known { id, cluster_id: identity.cluster_id.get(), members, stage: Stage::Greeting })
     }
 
-    fn know_empty(&self, running: Vec<Running>) -> Result<Known, String> {
-        let is_own = |member: &&MemberRecord| {
-            member.peer_urls.iter().any(|url| self.config.initial_advertise_peer_urls.contains(url))
+    fn is_own(&self, member: &MemberRecord) -> bool {
+        member.peer_urls.iter().any(|url| self.config.initial_advertise_peer_urls.contains(url))
+    }
+
+    /// With `--auto-join`, etcd-rs draws the id of this member, which a parent needs. So it joins first, and the parent starts
+    /// again.
+    async fn join_first(&self, peers: &Peers) -> Outcome {
+        tracing::warn!("this member joins as etcd-rs, and then restarts for the rollback");
+        let mut child = Child::new(Binary::Own, true).map_err(|error| error.to_string())?;
+        child.start().map_err(|error| format!("start etcd-rs: {error}"))?;
+        let is_voter = |member: &MemberRecord| {
+            self.is_own(member) && !member.is_learner && !member.client_urls.is_empty()
         };
+        let urls = [&self.config.initial_advertise_peer_urls[..], &self.config.listen_peer_urls[..]].concat();
+        loop {
+            if let Ok(status) = tokio::time::timeout(RETRY, child.ended()).await {
+                return Ok(child.exit_like(status));
+            }
+            if let Found::Running(own) = peers.find(&urls).await
+                && own.members.iter().any(is_voter)
+                && !child.is_ending
+            {
+                child.stop(REMINDER).await;
+                return Ok(child.restart_parent().await);
+            }
+        }
+    }
+
+    fn know_empty(&self, running: Vec<Running>) -> Result<Known, String> {
+        let is_own = |member: &&MemberRecord| self.is_own(member);
         let known = running.into_iter().find_map(|Running { cluster_id, members, .. }| {
             Some(Known { id: members.iter().find(is_own)?.id, cluster_id, members, stage: Stage::Greeting })
         });

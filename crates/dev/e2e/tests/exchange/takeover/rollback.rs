@@ -290,3 +290,21 @@ fn new_machines_roll_back_and_later_ones_stay_etcd() {
         start_as(Target::Binary, last, &[TO_ETCD_RS]).await;
     });
 }
+
+/// Regression: the parent did not know the id of such a member, so the rollback waited for a restart.
+#[test]
+fn an_empty_member_with_auto_join_takes_part_in_a_rollback() {
+    run_alone(async {
+        let mut members: Vec<Member> = cluster(2, 1, "http").into_iter().map(|(member, _)| member).collect();
+        members[0].launch().await;
+        members[0].put("k", "v").await;
+        members[0].stop("TERM").await;
+        start_as(Target::Binary, &mut members[0], &[]).await;
+        set_image(&mut members[1], &[TO_ETCD, "ETCD_AUTO_JOIN=true"]);
+        members[1].begin().await;
+        logs(&members[1], "not known to be ready: m0").await;
+        replace(&mut members[0], &[TO_ETCD]).await;
+        serve_as(Target::Real, &members).await;
+        assert_eq!(members[1].get("k").await.unwrap().value, "v");
+    });
+}

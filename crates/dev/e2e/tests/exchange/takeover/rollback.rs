@@ -10,36 +10,40 @@ const QUOTA_BYTES: usize = 6_000_000;
 /// Such a value takes a whole page of etcd's database.
 const VALUE_BYTES: usize = 2100;
 
-/// The real etcdctl, which logs in with a password, and renews a lease until this is dropped.
-struct Renewer {
+/// The real etcdctl, which logs in with a password, and runs until this is dropped.
+struct GoClient {
     process: Child,
     output: std::path::PathBuf,
 }
 
-impl Renewer {
-    fn start(members: &[Member], lease: &str) -> Self {
-        let output = members[0].scratch().join("renewals");
+impl GoClient {
+    fn start(members: &[Member], args: &[&str]) -> Self {
+        let output = members[0].scratch().join(args[0]);
         let file = fs::File::create(&output).unwrap();
         let endpoints: Vec<&str> = members.iter().map(Member::client_url).collect();
         let mut etcdctl = Command::new(real_etcd().join("etcdctl"));
         etcdctl.args(["--user=root:root", "--endpoints", &endpoints.join(",")]).args(e2e::LONG_TIMEOUTS);
-        etcdctl.args(["lease", "keep-alive", lease]).stdin(Stdio::null());
+        etcdctl.args(args).stdin(Stdio::null());
         let process = etcdctl.stdout(file.try_clone().unwrap()).stderr(file).spawn().unwrap();
         Self { process, output }
     }
 
+    /// Fails if the client has ended.
+    fn output(&mut self) -> String {
+        let ended = self.process.try_wait().unwrap();
+        let output = fs::read_to_string(&self.output).unwrap();
+        assert_eq!(ended, None, "{output}");
+        output
+    }
+
     async fn renews_again(&mut self) {
-        let output = || fs::read_to_string(&self.output).unwrap();
-        let before = output().matches("keepalived").count();
-        eventually("a renewal", async || {
-            assert_eq!(self.process.try_wait().unwrap(), None, "{}", output());
-            (output().matches("keepalived").count() > before).then_some(())
-        })
-        .await;
+        let mut renewals = || self.output().matches("keepalived").count();
+        let before = renewals();
+        eventually("a renewal", async || (renewals() > before).then_some(())).await;
     }
 }
 
-impl Drop for Renewer {
+impl Drop for GoClient {
     fn drop(&mut self) {
         drop(self.process.kill());
         drop(self.process.wait());
@@ -56,20 +60,20 @@ async fn full_store_with_a_client_there_and_back() {
     members[0].grant(7, 45).await;
     members[0].put_with(pb::PutRequest { lease: 7, ..put("held", "") }).await;
     Session::anonymous(&members[0]).enable("root").await;
-    let mut renewer = Renewer::start(&members, "7");
-    // The watch of etcdctl ends whenever its member has no leader, also in a restart of etcd.
-    let options = client::ConnectOptions::new(members.iter().map(Member::client_url)).user("root", "root");
-    let client = client::Client::connect(options.connect_timeout(e2e::CONDITION_TIMEOUT)).await.unwrap();
-    let mut watch = client.watch("stage/").prefix().await.unwrap();
+    let mut renewer = GoClient::start(&members, &["lease", "keep-alive", "7"]);
+    // `etcdctl watch` asks its member to end the watch without a leader. A mirror has an ordinary watch, and ends with it.
+    let mirrored = Member::start(Target::Binary).await;
+    let mut watcher = GoClient::start(&members, &["make-mirror", "--prefix=stage/", mirrored.client_url()]);
     let mut reach = async |member: &Member, stage: &str| {
         let key = format!("stage/{stage}");
         admin(member).await.kv().put(put(&key, "")).await.unwrap();
-        let mut events = Vec::new();
-        while events.is_empty() {
-            let response = tokio::time::timeout(e2e::CONDITION_TIMEOUT, watch.next()).await.expect(stage);
-            events = response.unwrap().unwrap().events;
-        }
-        assert_eq!(Vec::from_iter(events.into_iter().map(|event| event.kv.unwrap().key)), [key]);
+        eventually(stage, async || {
+            watcher.output();
+            mirrored.get(&key).await
+        })
+        .await;
+        let copies = mirrored.range(range("stage/", "stage0")).await.kvs;
+        assert!(copies.iter().all(|kv| kv.version == 1), "an event has arrived twice: {copies:?}");
         renewer.renews_again().await;
         assert_eq!(admin(member).await.kv().range(range("held", "")).await.unwrap().into_inner().count, 1);
     };
@@ -234,6 +238,36 @@ fn the_v2_store_goes_back_and_a_second_takeover_has_only_its_present_keys_with_o
 
         start_as(Target::Binary, &mut member, &[TO_ETCD_RS]).await;
         assert_eq!(crate::v2::state(&member).await, expected);
+    });
+}
+
+/// Regression: etcd's v2 API ignores the users of the v3 API, so anonymous clients read a key that they could not read before.
+#[test]
+fn v2_keys_that_only_v3_users_protect_stay_in_the_v3_api_with_old_etcd() {
+    if !Target::Real.is_before("3.6", "the v2 API") {
+        return;
+    }
+    run_alone(async {
+        let mut member = sole_member(&["--enable-v2"]).await;
+        start_as(Target::Binary, &mut member, &[]).await;
+        crate::v2::ask(&member, "PUT", "/keys/secret", "value=1").await;
+        Session::anonymous(&member).enable("root").await;
+        let read = async |member: &Member, headers: &[&str]| {
+            Http::send(member, "GET", "/v2/keys/secret", headers, "").await.status
+        };
+        assert_eq!(read(&member, &[]).await, 401);
+        member.stop("TERM").await;
+
+        start_as(Target::Real, &mut member, &[TO_ETCD]).await;
+        logs(&member, "the v2 keys stay v3 keys under __etcd_v2/").await;
+        assert_eq!(read(&member, &[]).await, 404);
+        let kept = admin(&member).await.kv().range(range("__etcd_v2/secret", "")).await.unwrap();
+        assert_eq!(kept.into_inner().count, 1);
+        member.stop("TERM").await;
+
+        start_as(Target::Binary, &mut member, &[TO_ETCD_RS]).await;
+        // The user `root` with the password `root`.
+        assert_eq!(read(&member, &["Authorization: Basic cm9vdDpyb290"]).await, 200);
     });
 }
 

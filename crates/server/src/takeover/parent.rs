@@ -533,7 +533,7 @@ impl Parent {
             }
             (Stage::Serving, None) if self.stays_etcd() => return,
             (Stage::Serving, None) if self.obstacle.is_some() => (self.obstacle.clone(), None),
-            (Stage::Serving, None) => (None, self.protocol.wait(now)),
+            (Stage::Serving, None) => (None, self.protocol.logged_wait(now)),
             _ => return,
         };
         let is_same = |logged: &Reason| match (&logged.1, &reason.1) {

@@ -148,6 +148,8 @@ pub(super) struct Protocol {
     ready_since: Option<Duration>,
     /// When each member has last answered outside a greeting and an attempt.
     answered: BTreeMap<u64, Duration>,
+    /// When each member has last answered in any stage.
+    contacts: BTreeMap<u64, Duration>,
     /// When each member has first exchanged a status with this process.
     met: BTreeMap<u64, Duration>,
     /// The delay that each member has last sent.
@@ -173,6 +175,7 @@ impl Protocol {
             first_request: None,
             ready_since: None,
             answered: BTreeMap::new(),
+            contacts: BTreeMap::new(),
             met: BTreeMap::new(),
             delays: BTreeMap::new(),
             calls_left: CALLS_MAX,
@@ -263,6 +266,7 @@ impl Protocol {
 
     /// Takes the response at the URL of member `id`. `asked` is the status that this member has sent in the request.
     pub(super) fn answered(&mut self, id: u64, asked: &Status, answer: &Answer, now: Duration) {
+        self.contacts.insert(id, now);
         let attempt = self.status.attempt;
         let is_member = self.status.is_in(attempt) && self.status.members.contains(&id);
         // Only after a swap is it certain that all members have stopped, so that the old program has started again.
@@ -417,6 +421,20 @@ impl Protocol {
         let down: BTreeSet<u64> =
             members.iter().copied().filter(|id| *id != self.status.id && !is_up(id)).collect();
         (!down.is_empty()).then_some(Wait::Answers(down))
+    }
+
+    /// Like [`wait`](Self::wait), for the log. A member that is down matters more than the delay, and than the readiness of
+    /// others, which an interrupted roll call may have erased.
+    pub(super) fn logged_wait(&self, now: Duration) -> Option<Wait> {
+        let is_down = |id: &u64| {
+            let last = self.contacts.get(id).copied().unwrap_or_default();
+            *id != self.status.id && now >= last + SILENCE_MAX
+        };
+        let down: BTreeSet<u64> = self.members.iter().flatten().copied().filter(is_down).collect();
+        match self.wait(now) {
+            Some(Wait::Delay(_) | Wait::Ready(_)) if !down.is_empty() => Some(Wait::Answers(down)),
+            wait => wait,
+        }
     }
 
     /// The members whose votes are unknown, if this member has waited long for them.

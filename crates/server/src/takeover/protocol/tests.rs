@@ -99,6 +99,16 @@ fn the_longest_delay_of_the_present_members_counts() {
     assert_eq!(greet(&mut protocol, 9, 2 * DELAY), Some(Wait::Delay(DELAY)));
 }
 
+/// Regression: the log said that all members were ready, while one was down.
+#[test]
+fn the_log_names_a_member_that_is_down_during_the_delay() {
+    let mut protocol = greeted();
+    next_with(&mut protocol, &[3], DELAY / 2);
+    assert_eq!(protocol.logged_wait(DELAY / 2), Some(Wait::Answers(BTreeSet::from([2]))));
+    next_with(&mut protocol, &[2], DELAY / 2);
+    assert_eq!(protocol.logged_wait(DELAY / 2), Some(Wait::Delay(DELAY)));
+}
+
 /// Member 1 of three, which has stopped for attempt 7 at the end of the delay.
 fn stopping() -> Protocol {
     let mut protocol = greeted();

@@ -12,6 +12,7 @@ const VALUE_BYTES: usize = 2100;
 
 /// The real etcdctl, which logs in with a password, and runs until this is dropped.
 struct GoClient {
+    command: Command,
     process: Child,
     output: std::path::PathBuf,
 }
@@ -19,27 +20,41 @@ struct GoClient {
 impl GoClient {
     fn start(members: &[Member], args: &[&str]) -> Self {
         let output = members[0].scratch().join(args[0]);
-        let file = fs::File::create(&output).unwrap();
+        let file = fs::OpenOptions::new().create(true).append(true).open(&output).unwrap();
         let endpoints: Vec<&str> = members.iter().map(Member::client_url).collect();
-        let mut etcdctl = Command::new(real_etcd().join("etcdctl"));
-        etcdctl.args(["--user=root:root", "--endpoints", &endpoints.join(",")]).args(e2e::LONG_TIMEOUTS);
-        etcdctl.args(args).stdin(Stdio::null());
-        let process = etcdctl.stdout(file.try_clone().unwrap()).stderr(file).spawn().unwrap();
-        Self { process, output }
+        let mut command = Command::new(real_etcd().join("etcdctl"));
+        command.args(["--user=root:root", "--endpoints", &endpoints.join(",")]).args(e2e::LONG_TIMEOUTS);
+        command.args(args).stdin(Stdio::null()).stdout(file.try_clone().unwrap()).stderr(file);
+        let process = command.spawn().unwrap();
+        Self { command, process, output }
     }
 
-    /// Fails if the client has ended.
-    fn output(&mut self) -> String {
-        let ended = self.process.try_wait().unwrap();
+    /// Go's client ends its watch if etcd fails its login during an election, as in any rolling restart of etcd. etcd-rs
+    /// has other errors for that, so the client starts again only after one of etcd.
+    fn expect_running(&mut self) {
+        if self.process.try_wait().unwrap().is_none() {
+            return;
+        }
         let output = fs::read_to_string(&self.output).unwrap();
-        assert_eq!(ended, None, "{output}");
-        output
+        let login =
+            output.lines().rfind(|line| line.contains("Auth/Authenticate") || line.contains("getToken"));
+        let errors = ["leader changed", "no leader", "request timed out", "server stopped"];
+        let is_etcds =
+            |error: &&str| login.is_some_and(|line| line.contains(&format!("etcdserver: {error}")));
+        assert!(errors.iter().any(is_etcds), "{output}");
+        println!("etcd has ended the client: {output}");
+        fs::write(&self.output, "").unwrap();
+        self.process = self.command.spawn().unwrap();
     }
 
     async fn renews_again(&mut self) {
-        let mut renewals = || self.output().matches("keepalived").count();
-        let before = renewals();
-        eventually("a renewal", async || (renewals() > before).then_some(())).await;
+        let output = || fs::read_to_string(&self.output).unwrap();
+        let before = output().matches("keepalived").count();
+        eventually("a renewal", async || {
+            assert_eq!(self.process.try_wait().unwrap(), None, "{}", output());
+            (output().matches("keepalived").count() > before).then_some(())
+        })
+        .await;
     }
 }
 
@@ -61,19 +76,26 @@ async fn full_store_with_a_client_there_and_back() {
     members[0].put_with(pb::PutRequest { lease: 7, ..put("held", "") }).await;
     Session::anonymous(&members[0]).enable("root").await;
     let mut renewer = GoClient::start(&members, &["lease", "keep-alive", "7"]);
+    let options = client::ConnectOptions::new(members.iter().map(Member::client_url)).user("root", "root");
+    let client = client::Client::connect(options.connect_timeout(e2e::CONDITION_TIMEOUT)).await.unwrap();
+    let mut watch = client.watch("stage/").prefix().await.unwrap();
     // `etcdctl watch` asks its member to end the watch without a leader. A mirror has an ordinary watch, and ends with it.
     let mirrored = Member::start(Target::Binary).await;
-    let mut watcher = GoClient::start(&members, &["make-mirror", "--prefix=stage/", mirrored.client_url()]);
+    let mut mirror = GoClient::start(&members, &["make-mirror", "--prefix=stage/", mirrored.client_url()]);
     let mut reach = async |member: &Member, stage: &str| {
         let key = format!("stage/{stage}");
         admin(member).await.kv().put(put(&key, "")).await.unwrap();
+        let mut events = Vec::new();
+        while events.is_empty() {
+            let response = tokio::time::timeout(e2e::CONDITION_TIMEOUT, watch.next()).await.expect(stage);
+            events = response.unwrap().unwrap().events;
+        }
+        assert_eq!(Vec::from_iter(events.into_iter().map(|event| event.kv.unwrap().key)), [key.as_str()]);
         eventually(stage, async || {
-            watcher.output();
+            mirror.expect_running();
             mirrored.get(&key).await
         })
         .await;
-        let copies = mirrored.range(range("stage/", "stage0")).await.kvs;
-        assert!(copies.iter().all(|kv| kv.version == 1), "an event has arrived twice: {copies:?}");
         renewer.renews_again().await;
         assert_eq!(admin(member).await.kv().range(range("held", "")).await.unwrap().into_inner().count, 1);
     };

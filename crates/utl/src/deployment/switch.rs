@@ -203,7 +203,7 @@ impl Switch<'_> {
         let states = change().map_err(|failure| {
             with_advice(failure, &format!("Repeat the command, or bring {old} back with:\n  {reversal}"))
         })?;
-        self.expect_writes(&states)?;
+        self.expect_writes(&self.after_disarming(states)?)?;
         let units = BTreeSet::from_iter(self.members.iter().map(|member| member.unit.as_str()));
         report(format!("The cluster runs {target}, in {}.", Vec::from_iter(units).join(", ")));
         if !converting.is_empty() && target == Store::EtcdRs && is_on_etcd {
@@ -212,6 +212,19 @@ impl Switch<'_> {
             );
         }
         Ok(())
+    }
+
+    /// Gives etcd-rs the time to clear the alarm NOSPACE of etcd, whose format needs more space.
+    fn after_disarming(&self, mut states: Vec<UnitState>) -> Outcome<Vec<UnitState>> {
+        let waits = Waits { limit: self.waits.limit.min(PATIENCE), ..self.waits };
+        drop(waits.poll("the end of NOSPACE", || {
+            if self.target == Store::Etcd || states.iter().all(|state| !state.report.is_full) {
+                return Ok(Ok(()));
+            }
+            states = on_each(&self.members, MemberHost::running_state)?;
+            Ok(Err(String::new()))
+        })?);
+        Ok(states)
     }
 
     fn expect_writes(&self, states: &[UnitState]) -> Outcome {

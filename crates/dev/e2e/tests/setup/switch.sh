@@ -164,6 +164,18 @@ runs etcd 1
 ctl 1 put a back
 [ ! -e moved/data/member/previous ]
 
+# Regression: the switch refused a full etcd, although the data fits afterwards.
+echo Environment=ETCD_QUOTA_BACKEND_BYTES=1 >>$unit
+halt 1
+start 1
+if ctl 1 put a full; then exit 1; fi
+sed -i /^Environment=ETCD_QUOTA/d $unit
+halt 1
+start 1
+says '^ADVICE .*NOSPACE' from h1
+ctl 1 put a fits
+switch to h1
+
 # The question names each change for clients, and nothing restarts without an answer.
 ctl 1 user add root:secret
 says 'dry run' from --dry-run h1

@@ -10,51 +10,36 @@ const QUOTA_BYTES: usize = 6_000_000;
 /// Such a value takes a whole page of etcd's database.
 const VALUE_BYTES: usize = 2100;
 
-/// The real etcdctl, which logs in with a password, and runs until this is dropped.
+/// The real etcdctl, which runs until this is dropped.
 struct GoClient {
-    command: Command,
     process: Child,
     output: std::path::PathBuf,
 }
 
 impl GoClient {
     fn start(members: &[Member], args: &[&str]) -> Self {
-        let output = members[0].scratch().join(args[0]);
-        let file = fs::OpenOptions::new().create(true).append(true).open(&output).unwrap();
+        let output = members[0].scratch().join("etcdctl.log");
+        let file = fs::File::create(&output).unwrap();
         let endpoints: Vec<&str> = members.iter().map(Member::client_url).collect();
-        let mut command = Command::new(real_etcd().join("etcdctl"));
-        command.args(["--user=root:root", "--endpoints", &endpoints.join(",")]).args(e2e::LONG_TIMEOUTS);
-        command.args(args).stdin(Stdio::null()).stdout(file.try_clone().unwrap()).stderr(file);
-        let process = command.spawn().unwrap();
-        Self { command, process, output }
+        let mut etcdctl = Command::new(real_etcd().join("etcdctl"));
+        etcdctl.args(["--endpoints", &endpoints.join(",")]).args(e2e::LONG_TIMEOUTS);
+        etcdctl.args(args).stdin(Stdio::null());
+        let process = etcdctl.stdout(file.try_clone().unwrap()).stderr(file).spawn().unwrap();
+        Self { process, output }
     }
 
-    /// Go's client ends its watch if etcd fails its login during an election, as in any rolling restart of etcd. etcd-rs
-    /// has other errors for that, so the client starts again only after one of etcd.
-    fn expect_running(&mut self) {
-        if self.process.try_wait().unwrap().is_none() {
-            return;
-        }
+    /// Fails if the client has ended.
+    fn output(&mut self) -> String {
+        let ended = self.process.try_wait().unwrap();
         let output = fs::read_to_string(&self.output).unwrap();
-        let login =
-            output.lines().rfind(|line| line.contains("Auth/Authenticate") || line.contains("getToken"));
-        let errors = ["leader changed", "no leader", "request timed out", "server stopped"];
-        let is_etcds =
-            |error: &&str| login.is_some_and(|line| line.contains(&format!("etcdserver: {error}")));
-        assert!(errors.iter().any(is_etcds), "{output}");
-        println!("etcd has ended the client: {output}");
-        fs::write(&self.output, "").unwrap();
-        self.process = self.command.spawn().unwrap();
+        assert_eq!(ended, None, "{output}");
+        output
     }
 
     async fn renews_again(&mut self) {
-        let output = || fs::read_to_string(&self.output).unwrap();
-        let before = output().matches("keepalived").count();
-        eventually("a renewal", async || {
-            assert_eq!(self.process.try_wait().unwrap(), None, "{}", output());
-            (output().matches("keepalived").count() > before).then_some(())
-        })
-        .await;
+        let mut renewals = || self.output().matches("keepalived").count();
+        let before = renewals();
+        eventually("a renewal", async || (renewals() > before).then_some(())).await;
     }
 }
 
@@ -75,13 +60,11 @@ async fn full_store_with_a_client_there_and_back() {
     members[0].grant(7, 45).await;
     members[0].put_with(pb::PutRequest { lease: 7, ..put("held", "") }).await;
     Session::anonymous(&members[0]).enable("root").await;
-    let mut renewer = GoClient::start(&members, &["lease", "keep-alive", "7"]);
+    let mut renewer = GoClient::start(&members, &["--user=root:root", "lease", "keep-alive", "7"]);
+    // Go's client gives a watch up if its login fails or its new token is refused, as in any restart of etcd.
     let options = client::ConnectOptions::new(members.iter().map(Member::client_url)).user("root", "root");
     let client = client::Client::connect(options.connect_timeout(e2e::CONDITION_TIMEOUT)).await.unwrap();
     let mut watch = client.watch("stage/").prefix().await.unwrap();
-    // `etcdctl watch` asks its member to end the watch without a leader. A mirror has an ordinary watch, and ends with it.
-    let mirrored = Member::start(Target::Binary).await;
-    let mut mirror = GoClient::start(&members, &["make-mirror", "--prefix=stage/", mirrored.client_url()]);
     let mut reach = async |member: &Member, stage: &str| {
         let key = format!("stage/{stage}");
         admin(member).await.kv().put(put(&key, "")).await.unwrap();
@@ -91,11 +74,6 @@ async fn full_store_with_a_client_there_and_back() {
             events = response.unwrap().unwrap().events;
         }
         assert_eq!(Vec::from_iter(events.into_iter().map(|event| event.kv.unwrap().key)), [key.as_str()]);
-        eventually(stage, async || {
-            mirror.expect_running();
-            mirrored.get(&key).await
-        })
-        .await;
         renewer.renews_again().await;
         assert_eq!(admin(member).await.kv().range(range("held", "")).await.unwrap().into_inner().count, 1);
     };
@@ -140,6 +118,48 @@ fn a_client_keeps_its_lease_and_its_watch_and_a_full_store_goes_back_with_the_na
 #[test]
 fn a_client_keeps_its_lease_and_its_watch_and_a_full_store_goes_back_with_the_named_quota_with_old_etcd() {
     run_alone(full_store_with_a_client_there_and_back());
+}
+
+/// `etcdctl watch` asks its member to end the watch without a leader. A mirror has an ordinary watch, and ends with it.
+async fn watch_of_go_there_and_back() {
+    let mut members: Vec<Member> = cluster(3, 3, "http").into_iter().map(|(member, _)| member).collect();
+    launch_all(&mut members).await;
+    let mirrored = Member::start(Target::Binary).await;
+    let mut mirror = GoClient::start(&members, &["make-mirror", "--prefix=w/", mirrored.client_url()]);
+    let mut reach = async |member: &Member, key: &str| {
+        eventually("a write", async || member.kv().put(put(key, "")).await.ok()).await;
+        eventually(key, async || {
+            mirror.output();
+            mirrored.get(key).await
+        })
+        .await;
+    };
+    reach(&members[0], "w/first").await;
+    let change = async |members: &mut [Member]| {
+        for (target, variable) in [(Target::Binary, TO_ETCD_RS), (Target::Real, TO_ETCD)] {
+            for member in &mut *members {
+                replace(member, &[variable]).await;
+            }
+            serve_as(target, members).await;
+        }
+    };
+    let acknowledged = writing(&mut members, change).await;
+    reach(&members[0], "w/last").await;
+    assert!(!acknowledged.is_empty());
+    let copies = mirrored.range(range("w/", "w0")).await.kvs;
+    for (key, _) in acknowledged {
+        assert!(copies.iter().any(|kv| kv.key == key && kv.version == 1), "{key} must arrive once");
+    }
+}
+
+#[test]
+fn a_watch_of_the_go_client_gets_each_write_there_and_back() {
+    run_alone(watch_of_go_there_and_back());
+}
+
+#[test]
+fn a_watch_of_the_go_client_gets_each_write_there_and_back_with_old_etcd() {
+    run_alone(watch_of_go_there_and_back());
 }
 
 /// Regression: etcd waited for the index in the token. etcd 3.4 also waited with one sign before the index.

@@ -64,6 +64,9 @@ pub(crate) enum WatchCommand {
     Progress,
 }
 
+/// A new token may be refused, too, if the servers have restarted since the login.
+const LOGINS_MAX: u32 = 3;
+
 /// Starts the task. It ends when all senders are dropped.
 pub(crate) fn spawn(core: Arc<Core>) -> mpsc::UnboundedSender<WatchCommand> {
     let (sender, commands) = mpsc::unbounded_channel();
@@ -76,8 +79,8 @@ struct WatchWorker {
     commands: mpsc::UnboundedReceiver<WatchCommand>,
     /// The active watches, in order of creation.
     watches: BTreeMap<WatchKey, Watched>,
-    /// Whether the current token is new and not accepted yet. If it is refused, another login will not help.
-    logged_in: bool,
+    /// The number of logins since a server has last responded to a new watch.
+    logins: u32,
     /// How long a server may be silent while it has to confirm a watch. Starts with the connect timeout, and
     /// doubles after each round in which no endpoint worked, up to [`CONFIRM_TIMEOUT_MAX`]. Zero: no timeout.
     confirm_timeout: Duration,
@@ -130,7 +133,7 @@ enum WatchEnding {
 impl WatchWorker {
     fn new(core: Arc<Core>, commands: mpsc::UnboundedReceiver<WatchCommand>) -> Self {
         let confirm_timeout = core.options.connect_timeout;
-        Self { core, commands, watches: BTreeMap::new(), logged_in: false, confirm_timeout }
+        Self { core, commands, watches: BTreeMap::new(), logins: 0, confirm_timeout }
     }
 
     async fn run(mut self) {
@@ -211,7 +214,7 @@ impl WatchWorker {
     async fn recover(&mut self, status: Status, backoff: &mut Backoff) {
         if asks_for_login(status.message()) && self.may_log_in() {
             match self.core.log_in().await {
-                Ok(()) => self.logged_in = true,
+                Ok(()) => self.logins += 1,
                 Err(error) if refuses_user(&error) => self.give_up(&error),
                 // The next session is refused like this one, and calls this function again.
                 Err(_) => {}
@@ -234,7 +237,7 @@ impl WatchWorker {
     }
 
     fn may_log_in(&self) -> bool {
-        self.core.options.credentials.is_some() && !self.logged_in
+        self.core.options.credentials.is_some() && self.logins < LOGINS_MAX
     }
 
     fn give_up(&mut self, error: &Error) {
@@ -331,7 +334,7 @@ impl WatchWorker {
     fn created(&mut self, response: WatchResponse, session: &mut StreamSession) {
         let Some(key) = session.unconfirmed.pop_front() else { return };
         let number = response.watch_id;
-        self.logged_in = false;
+        self.logins = 0;
         self.confirm_timeout = self.core.options.connect_timeout;
         if response.canceled {
             if let Some(watched) = self.watches.remove(&key) {

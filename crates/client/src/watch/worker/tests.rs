@@ -208,7 +208,7 @@ async fn a_full_watch_is_paused_and_resumes_after_its_last_buffered_event() {
 }
 
 #[tokio::test]
-async fn a_watch_refused_for_its_token_causes_one_login() {
+async fn a_watch_refused_for_its_token_causes_a_few_logins() {
     let reason = |text: &str| format!("rpc error: code = Unauthenticated desc = {text}");
     let refused =
         |text: &str| WatchResponse { canceled: true, cancel_reason: reason(text), ..created(-1, 1) };
@@ -225,8 +225,10 @@ async fn a_watch_refused_for_its_token_causes_one_login() {
         !ann.worker.refuses_token(&refused("etcdserver: permission denied")),
         "a new token does not help"
     );
-    ann.worker.logged_in = true;
-    assert!(!ann.worker.refuses_token(&stale), "a new token was refused as well");
+    ann.worker.logins = 1;
+    assert!(ann.worker.refuses_token(&stale), "the servers may have restarted since the login");
+    ann.worker.logins = LOGINS_MAX;
+    assert!(!ann.worker.refuses_token(&stale), "each new token was refused as well");
     ann.answer(stale.clone());
     assert!(handle.try_recv().unwrap().unwrap_err().is(api::status::INVALID_AUTH_TOKEN));
     assert!(ann.worker.refuses_token(&stale), "the next watch may log in again");

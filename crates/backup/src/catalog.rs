@@ -110,7 +110,7 @@ impl CatalogBuilder {
         if segments.len() > BLOCK_SEGMENTS {
             let all = || segments.iter().copied();
             let ends =
-                [all().min(), all().max_by_key(|it| it.name.last), all().max_by_key(|it| it.name.until)];
+                [all().min(), all().max_by_key(|object| object.name.last), all().max_by_key(|object| object.name.until)];
             segments.retain(|segment| ends.contains(&Some(*segment)));
         }
     }
@@ -141,7 +141,7 @@ impl CatalogBuilder {
             for block in chain.segments.chunks(BLOCK_SEGMENTS) {
                 reach = block
                     .iter()
-                    .fold(reach, |(last, until), it| (it.name.last.max(last), it.name.until.max(until)));
+                    .fold(reach, |(last, until), object| (object.name.last.max(last), object.name.until.max(until)));
                 chain.reach.push(reach);
             }
         }
@@ -190,7 +190,7 @@ impl Chain {
     /// The highest revision and the highest time.
     pub(crate) fn end(&self) -> Point {
         let (revision, time) = self.reach.last().copied().unwrap_or_default();
-        self.snapshots.iter().fold(Point { chain: self.id, revision, time }, |end, it| end.max(it.name.end()))
+        self.snapshots.iter().fold(Point { chain: self.id, revision, time }, |end, snapshot| end.max(snapshot.name.end()))
     }
 
     /// A chain begins with its first snapshot, unless that is missing.
@@ -224,7 +224,7 @@ impl Chain {
         let base = snapshot.name;
         let blocks = self.reach.partition_point(|(last, until)| *last <= base.last && *until <= base.since);
         let later =
-            self.segments.iter().skip(blocks * BLOCK_SEGMENTS).filter(|it| it.name.goes_beyond(&base));
+            self.segments.iter().skip(blocks * BLOCK_SEGMENTS).filter(|segment| segment.name.goes_beyond(&base));
         let (mut end, mut segments, mut skipped) = (base.end(), Vec::new(), Vec::new());
         for segment in later {
             let name = segment.name;
@@ -266,7 +266,7 @@ impl Chain {
     /// The first segment, if it belongs to a snapshot that is missing.
     fn orphan(&self) -> Option<&Object> {
         let is_orphan =
-            |segment: &&Object| self.snapshots.first().is_none_or(|it| !segment.name.goes_beyond(&it.name));
+            |segment: &&Object| self.snapshots.first().is_none_or(|first| !segment.name.goes_beyond(&first.name));
         self.segments.first().filter(is_orphan)
     }
 

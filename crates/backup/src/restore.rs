@@ -151,7 +151,7 @@ impl Backup {
         loop {
             let catalog = self.catalog().await?;
             if !is_recent
-                || catalog.chains.iter().any(|it| it.last_time() >= time)
+                || catalog.chains.iter().any(|chain| chain.last_time() >= time)
                 || Instant::now() >= deadline
             {
                 return Ok(catalog);
@@ -311,7 +311,7 @@ impl Backup {
         let mut routes = Vec::new();
         for chain in &catalog.chains {
             for (index, snapshot) in
-                chain.snapshots.iter().enumerate().filter(|(_, it)| it.name.until < before)
+                chain.snapshots.iter().enumerate().filter(|(_, snapshot)| snapshot.name.until < before)
             {
                 // From the revision of the next snapshot on, a restore starts with that snapshot.
                 let next = chain.snapshots.get(index + 1).map_or(i64::MAX, |next| next.name.last - 1);

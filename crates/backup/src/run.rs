@@ -212,7 +212,7 @@ impl Backup {
             Some(newest) => OpenChain::resume(self, newest, &monitor).await?,
             None => None,
         };
-        let predecessor = outline.chains.last().map(|it| Predecessor { chain: it.id, end: None });
+        let predecessor = outline.chains.last().map(|last| Predecessor { chain: last.id, end: None });
         let neighbours = Neighbours::find(&outline, None, times::now());
         let policy = Policy::new(self, &outline, &options).await?;
         policy.log(&monitor);
@@ -422,7 +422,7 @@ impl Run {
                 let polled = observation.users.or(chain.observed_users);
                 let users = stopping.users.take_if(|_| stopping.countdown.is_over());
                 let is_newer =
-                    |it: &UsersVersion| polled.is_none_or(|old| old != *it && old.revision <= it.revision);
+                    |new: &UsersVersion| polled.is_none_or(|old| old != *new && old.revision <= new.revision);
                 observation.users = users.filter(is_newer).or(observation.users);
             }
             chain.add(&record);
@@ -441,7 +441,7 @@ impl Run {
             self.monitor
                 .warn("the spool is full; the source is followed again when the store has taken the spool");
             self.unfollow().await?;
-        } else if self.stopping.is_some_and(|it| it.countdown.is_over())
+        } else if self.stopping.is_some_and(|stopping| stopping.countdown.is_over())
             && !self.stop_needs_snapshot()
             && !matches!(self.snapshot, SnapshotState::Receiving(_))
         {
@@ -511,9 +511,9 @@ impl Run {
         let ended = self
             .chain
             .take()
-            .map(|it| Predecessor { chain: it.id, end: Some((it.position.revision, it.position.time)) });
+            .map(|chain| Predecessor { chain: chain.id, end: Some((chain.position.revision, chain.position.time)) });
         self.predecessor =
-            ended.or(self.predecessor).map(|it| Predecessor { end: it.end.filter(|_| goes_on), ..it });
+            ended.or(self.predecessor).map(|last| Predecessor { end: last.end.filter(|_| goes_on), ..last });
         Ok(())
     }
 

@@ -29,15 +29,15 @@ impl Backup {
     pub(crate) async fn sighting<'a>(&self, chains: &[&'a Chain], time: i64) -> Result<Sighting<'a>> {
         let mut all = self.sightings(chains, time).await?;
         // If several writers were present, the lowest revision has no later change by any of their clocks.
-        let is_present = |it: &Sighting<'_>| it.goes_on && it.time >= time.saturating_sub(POLL_MILLIS);
+        let is_present = |seen: &Sighting<'_>| seen.goes_on && seen.time >= time.saturating_sub(POLL_MILLIS);
         // Otherwise a broken object counts as the last time that its chain may have.
-        all.sort_by_key(|it| (is_present(it).then_some(-it.revision), it.time));
+        all.sort_by_key(|seen| (is_present(seen).then_some(-seen.revision), seen.time));
         let best = all.pop().expect("each chain has a sighting");
         if best.obstacle.is_some() {
             return Ok(best);
         }
         let earlier = self.sightings(chains, best.time - LAG_MILLIS).await?;
-        match earlier.iter().find(|it| it.obstacle.is_none() && it.revision > best.revision) {
+        match earlier.iter().find(|seen| seen.obstacle.is_none() && seen.revision > best.revision) {
             None => Ok(best),
             Some(other) if other.chain.id != best.chain.id => {
                 Err(ambiguous(WRONG_CLOCK, &[other.chain, best.chain]))
@@ -64,7 +64,7 @@ impl Backup {
         let before = Point { chain: seen.chain.id, revision: seen.revision, time: seen.time };
         let mut later = Vec::new();
         for chain in &catalog.chains {
-            if chain.id.has_lineage_of(before.chain) || candidates.iter().any(|it| it.id == chain.id) {
+            if chain.id.has_lineage_of(before.chain) || candidates.iter().any(|other| other.id == chain.id) {
                 later.extend(self.observations_after(chain, time).await?);
             }
         }
@@ -95,10 +95,10 @@ impl Backup {
 
     /// The first observation after a time of each writer that had begun by then, and of the next snapshot.
     async fn observations_after(&self, chain: &Chain, time: i64) -> Result<Vec<Point>> {
-        let snapshot = chain.snapshots.iter().map(|it| it.name).find(|name| name.since >= time);
+        let snapshot = chain.snapshots.iter().map(|snapshot| snapshot.name).find(|name| name.since >= time);
         let mut found: Vec<_> =
             snapshot.map(|name| Point { time: name.since, ..name.end() }).into_iter().collect();
-        for object in chain.segments.iter().filter(|it| (it.name.since..it.name.until).contains(&time)) {
+        for object in chain.segments.iter().filter(|segment| (segment.name.since..segment.name.until).contains(&time)) {
             match self.next_observation(object, time).await {
                 Err(Error::Broken { .. }) => {}
                 next => found.extend(next?),
@@ -134,12 +134,12 @@ impl Backup {
         time: i64,
     ) -> Result<Option<(Point, Option<Point>)>> {
         let Some(chain) = catalog.chains.iter().find(|chain| chain.id == id) else { return Ok(None) };
-        let before = self.sightings_in(chain, time).await?.into_iter().max_by_key(|it| it.time);
-        let Some(before) = before.map(|it| Point { chain: id, revision: it.revision, time: it.time }) else {
+        let before = self.sightings_in(chain, time).await?.into_iter().max_by_key(|seen| seen.time);
+        let Some(before) = before.map(|seen| Point { chain: id, revision: seen.revision, time: seen.time }) else {
             return Ok(None);
         };
-        let later = chain.segments.iter().filter(|it| it.name.until > time.max(it.name.since));
-        let Some(object) = later.min_by_key(|it| it.name.until) else { return Ok(Some((before, None))) };
+        let later = chain.segments.iter().filter(|segment| segment.name.until > time.max(segment.name.since));
+        let Some(object) = later.min_by_key(|segment| segment.name.until) else { return Ok(Some((before, None))) };
         Ok(Some((before, self.next_observation(object, time).await?)))
     }
 
@@ -179,7 +179,7 @@ impl Backup {
         };
         let may_have_it = |name: &Name| name.since < time && name.since.max(base.until) < name.until;
         let mut segments = route.segments;
-        segments.retain(|it| may_have_it(&it.name));
+        segments.retain(|segment| may_have_it(&segment.name));
         segments.sort_unstable_by_key(|object| object.name.until);
         let (mut newest, mut found) = (base.until, Vec::new());
         while let Some(object) = segments.pop().filter(|object| object.name.until > newest) {

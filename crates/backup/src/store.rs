@@ -164,7 +164,7 @@ impl Store {
         let file = self.directory.as_ref().map(|directory| directory.join(name.to_string()));
         let metadata = blocking(|| fs::metadata(file?).ok()).await;
         metadata
-            .map_or_else(|| Stamp::of_tag(bytes, result.e_tag.as_deref()), |it| Stamp::of_file(bytes, &it))
+            .map_or_else(|| Stamp::of_tag(bytes, result.e_tag.as_deref()), |file| Stamp::of_file(bytes, &file))
     }
 
     /// Deletes objects. Another `run` may have deleted them already.

@@ -183,7 +183,7 @@ async fn every_revision_and_time_is_restored_also_from_two_writers() {
         }
         let ranges = saved.backup.store.catalog().await.unwrap().ranges();
         let ranges: Vec<_> =
-            ranges.iter().map(|it| (it.from.revision, it.to.revision, it.snapshots)).collect();
+            ranges.iter().map(|range| (range.from.revision, range.to.revision, range.snapshots)).collect();
         assert_eq!(ranges, [(1, LAST, 2)]);
         assert_eq!(saved.backup.verify(None).await.unwrap().problems, [""; 0]);
     }
@@ -209,7 +209,7 @@ async fn sweep(fault: impl Fn(&Saved, &[(Name, Vec<u8>)], usize)) {
         }
         let named = if is_missing { objects[(number + 1).max(2)].0 } else { *name }.to_string();
         assert!(
-            !problems.is_empty() && problems.iter().all(|it| it.contains(&named)),
+            !problems.is_empty() && problems.iter().all(|problem| problem.contains(&named)),
             "{name}: {problems:?}"
         );
         let mut refused = 0;

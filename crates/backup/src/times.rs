@@ -69,7 +69,7 @@ fn duration(text: &str) -> Option<Duration> {
 pub fn parse(text: &str, now: i64) -> Result<i64> {
     // `systemctl status` appends the age.
     let words =
-        text.split_once("; ").filter(|it| it.1.trim().ends_with("ago")).map_or(text, |it| it.0).trim();
+        text.split_once("; ").filter(|parts| parts.1.trim().ends_with("ago")).map_or(text, |parts| parts.0).trim();
     let before = match words {
         "now" => Some(Duration::ZERO),
         _ => duration(words.trim_start_matches('-').trim_end_matches("ago")),
@@ -96,7 +96,7 @@ fn unix(text: &str) -> Option<i64> {
 fn printed(text: &str, now: i64) -> Option<i64> {
     let text = text.to_ascii_uppercase().replace(", ", " ");
     let number =
-        |names: &str, word: &str| names.split(' ').position(|it| word.len() >= 3 && it.starts_with(word));
+        |names: &str, word: &str| names.split(' ').position(|name| word.len() >= 3 && name.starts_with(word));
     let mut parts = [None; 9];
     // Go appends the monotonic clock.
     for word in text.split_whitespace().filter(|word| !word.starts_with("M=")) {

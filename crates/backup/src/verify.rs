@@ -62,7 +62,7 @@ impl Findings {
         self.reached(*restorable);
         if self.known.insert(problem.clone()) {
             self.problems.push((name, error.to_string()));
-        } else if let Some((known, _)) = self.problems.iter_mut().rfind(|it| it.1.starts_with(problem)) {
+        } else if let Some((known, _)) = self.problems.iter_mut().rfind(|entry| entry.1.starts_with(problem)) {
             *known = name;
         }
         Ok(())
@@ -104,7 +104,7 @@ impl Backup {
                     base != old.snapshots.first() || new.segments.first() != old.segments.first()
                 });
                 let is_replaced =
-                    now.chains.iter().any(|it| !it.snapshots.is_empty() && it.last_time() > old.last_time());
+                    now.chains.iter().any(|chain| !chain.snapshots.is_empty() && chain.last_time() > old.last_time());
                 let expiry =
                     base.map(|base| Expiry::Before(base.name)).or(is_replaced.then_some(Expiry::All));
                 if let Some(expiry) = expiry.filter(|_| has_shrunk) {

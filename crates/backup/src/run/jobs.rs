@@ -139,15 +139,15 @@ impl Jobs {
             // This process may serve a copy with a short retention, so another cluster keeps the one that it records.
             if own.is_none_or(|own| own.cluster != chain.id.cluster) {
                 let recorded = cluster_retention(&self.backup, &outline, chain.id.cluster).await?;
-                let millis = recorded.map_or(i64::MAX, |it| it.millis).max(retention.millis);
-                let Some((_, later)) = expired(millis).into_iter().find(|(it, _)| it.id == chain.id) else {
+                let millis = recorded.map_or(i64::MAX, |recorded| recorded.millis).max(retention.millis);
+                let Some((_, later)) = expired(millis).into_iter().find(|(other, _)| other.id == chain.id) else {
                     continue;
                 };
                 expiry = later;
             }
-            let lineage = outline.chains.iter().filter(|it| it.id.has_lineage_of(chain.id));
+            let lineage = outline.chains.iter().filter(|other| other.id.has_lineage_of(chain.id));
             let last =
-                lineage.filter_map(|it| it.snapshots.last()).max_by_key(|it| (it.name.last, it.name.until));
+                lineage.filter_map(|related| related.snapshots.last()).max_by_key(|snapshot| (snapshot.name.last, snapshot.name.until));
             if let Some(last) = last.filter(|_| !is_audited)
                 && let Err(error) = self.read(*last).await
             {
@@ -162,7 +162,7 @@ impl Jobs {
     async fn delete(&self, chain: &Chain, expiry: Expiry) -> Result<()> {
         // No snapshot may stay without its segments, because a restore could take their absence for idleness.
         let mut snapshots: Vec<Name> =
-            chain.snapshots.iter().map(|it| it.name).filter(|it| expiry.covers(it)).collect();
+            chain.snapshots.iter().map(|snapshot| snapshot.name).filter(|name| expiry.covers(name)).collect();
         let (store, end) = (&self.backup.store, chain.end());
         loop {
             let mut segments = BTreeSet::new();

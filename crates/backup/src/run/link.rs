@@ -137,14 +137,14 @@ fn next_chain(
     now: i64,
 ) -> ChainId {
     let is_free = |lineage: &u16| !chains.unwrap_or_default().iter().any(|chain| chain.lineage() == *lineage);
-    let next = predecessor.map_or(0, |it| it.chain.lineage().wrapping_add(1));
+    let next = predecessor.map_or(0, |predecessor| predecessor.chain.lineage().wrapping_add(1));
     // A stream starts before the current revision. Another process may have seen the source change its history.
-    let goes_on = |it: &Predecessor| {
-        it.chain.cluster == start.cluster
-            && it.end.is_some_and(|end| may_follow(end, start.revision, now))
+    let goes_on = |predecessor: &Predecessor| {
+        predecessor.chain.cluster == start.cluster
+            && predecessor.end.is_some_and(|end| may_follow(end, start.revision, now))
             && is_free(&next)
     };
-    let lineage = predecessor.filter(goes_on).map(|it| it.chain.lineage());
+    let lineage = predecessor.filter(goes_on).map(|predecessor| predecessor.chain.lineage());
     match lineage.or_else(|| chains.and((next..=u16::MAX).find(is_free))) {
         Some(lineage) => ChainId::in_lineage(start.cluster, lineage),
         None => ChainId::random(start.cluster),

@@ -35,10 +35,10 @@ impl Neighbours {
     pub(super) fn find(outline: &Catalog, own: Option<ChainId>, now: i64) -> Self {
         let mut found = Self { copies: copies(&outline.chains), ..Self::default() };
         let Some(own) = outline.chains.iter().find(|chain| Some(chain.id) == own) else { return found };
-        let others = outline.chains.iter().filter(|it| it.id.cluster != own.id.cluster);
-        let recent: Vec<_> = others.filter(|it| it.last_time() > now - SILENCE_MILLIS).collect();
-        found.writers.extend(recent.iter().filter(|it| overlap(it, own)).map(|it| it.id.cluster));
-        found.is_uncertain = recent.iter().any(|it| !found.writers.contains(&it.id.cluster));
+        let others = outline.chains.iter().filter(|chain| chain.id.cluster != own.id.cluster);
+        let recent: Vec<_> = others.filter(|chain| chain.last_time() > now - SILENCE_MILLIS).collect();
+        found.writers.extend(recent.iter().filter(|chain| overlap(chain, own)).map(|chain| chain.id.cluster));
+        found.is_uncertain = recent.iter().any(|chain| !found.writers.contains(&chain.id.cluster));
         found
     }
 
@@ -138,7 +138,7 @@ mod tests {
         let mut builder = CatalogBuilder::default();
         for &(cluster, lineage, seconds, last, ahead) in chains {
             let (chain, [since, until]) =
-                (ChainId::in_lineage(cluster, lineage), seconds.map(|it| it * 1000));
+                (ChainId::in_lineage(cluster, lineage), seconds.map(|second| second * 1000));
             let snapshot = Name { chain, start: last, last, since, until: since, kind: Kind::Snapshot };
             for name in [snapshot, Name { until, kind: Kind::Segment, ..snapshot }] {
                 builder.add(

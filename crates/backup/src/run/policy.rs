@@ -37,7 +37,7 @@ impl Policy {
         let retention = if !options.inherit_retention {
             Some(Retention {
                 millis,
-                chosen: started.max(recorded.map_or(0, |it| it.chosen.saturating_add(1))),
+                chosen: started.max(recorded.map_or(0, |recorded| recorded.chosen.saturating_add(1))),
             })
         } else if outline.chains.is_empty() {
             Some(Retention { millis, chosen: 0 })
@@ -48,7 +48,7 @@ impl Policy {
         let clusters: BTreeSet<u64> = outline.chains.iter().map(|chain| chain.id.cluster).collect();
         let mut recorded = BTreeMap::new();
         for cluster in clusters.into_iter().filter(|_| is_inherited) {
-            recorded.extend(cluster_retention(backup, outline, cluster).await?.map(|it| (cluster, it)));
+            recorded.extend(cluster_retention(backup, outline, cluster).await?.map(|retention| (cluster, retention)));
         }
         let policy = Self {
             retention,
@@ -136,7 +136,7 @@ async fn newest_retention(backup: &Backup, outline: &Catalog) -> Result<Option<R
     let Some(newest) = chains.next() else { return Ok(None) };
     let mut longest = recorded_retention(backup, newest).await?;
     for other in
-        chains.filter(|it| it.id.cluster != newest.id.cluster && it.last_time() > newest.begin_time())
+        chains.filter(|chain| chain.id.cluster != newest.id.cluster && chain.last_time() > newest.begin_time())
     {
         let both = longest.zip(recorded_retention(backup, other).await?);
         longest = both.map(|(longest, other)| if other.millis > longest.millis { other } else { longest });
@@ -150,7 +150,7 @@ pub(super) async fn cluster_retention(
     outline: &Catalog,
     cluster: u64,
 ) -> Result<Option<Retention>> {
-    match outline.chains.iter().rfind(|it| it.id.cluster == cluster && !it.segments.is_empty()) {
+    match outline.chains.iter().rfind(|chain| chain.id.cluster == cluster && !chain.segments.is_empty()) {
         Some(newest) => recorded_retention(backup, newest).await,
         None => Ok(None),
     }

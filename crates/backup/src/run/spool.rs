@@ -63,7 +63,7 @@ impl Spool {
     /// Releases the held segments of a chain that `keep` selects, and drops the others.
     pub(super) fn release(&mut self, chain: ChainId, keep: impl Fn(&Name) -> bool) -> io::Result<()> {
         self.segments
-            .retain_mut(|it| it.name.chain != chain || !std::mem::take(&mut it.is_held) || keep(&it.name));
+            .retain_mut(|file| file.name.chain != chain || !std::mem::take(&mut file.is_held) || keep(&file.name));
         self.shrink()
     }
 

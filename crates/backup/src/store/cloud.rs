@@ -89,8 +89,8 @@ fn fault(name: &str, value: &str) -> Option<&'static str> {
     if has(&["ENDPOINT", "BASE_URL", "FULL_URI", "AUTHORITY_HOST"]) && !has(&["_USE_"]) {
         let is_url = ["http://", "https://"]
             .iter()
-            .filter_map(|it| value.strip_prefix(it))
-            .any(|it| !it.starts_with('/'))
+            .filter_map(|scheme| value.strip_prefix(scheme))
+            .any(|rest| !rest.starts_with('/'))
             && value.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._~:/[]".contains(&byte))
             && reqwest::Url::parse(value).is_ok();
         (!is_url).then_some("is not a URL such as https://host:9000")

@@ -46,7 +46,7 @@ fn has_credential(prefix: &str) -> bool {
     let query = prefix.split_once('?').unwrap_or_default().1.to_ascii_lowercase();
     let mut names = query.split('&').filter_map(|pair| Some(pair.split_once('=')?.0));
     names.any(|name| {
-        ["sig", "token", "secret", "key", "pass", "credential"].iter().any(|it| name.contains(it))
+        ["sig", "token", "secret", "key", "pass", "credential"].iter().any(|word| name.contains(word))
     })
 }
 

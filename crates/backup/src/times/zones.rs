@@ -25,15 +25,15 @@ const SHARED: [(&str, &str, &str); 10] = [
 /// The offset of a name in capitals. If several zones share the name, the zone of this host must be one of them.
 pub(super) fn offset(name: &str) -> Option<&'static str> {
     let unique =
-        UNIQUE.split(' ').find_map(|it| it.strip_prefix(name).filter(|it| it.starts_with(['+', '-'])));
+        UNIQUE.split(' ').find_map(|zone| zone.strip_prefix(name).filter(|offset| offset.starts_with(['+', '-'])));
     let is_local =
         |start| rule(&std::env::var("TZ").unwrap_or_else(|_| "/etc/localtime".to_owned())).starts_with(start);
-    unique.or_else(|| SHARED.iter().find(|it| it.0 == name && is_local(it.2)).map(|it| it.1))
+    unique.or_else(|| SHARED.iter().find(|zone| zone.0 == name && is_local(zone.2)).map(|zone| zone.1))
 }
 
 /// What to write for a shared name that the zone of this host does not have.
 pub(super) fn choice(name: &str) -> Option<String> {
-    let offsets: Vec<_> = SHARED.iter().filter(|it| it.0 == name).map(|it| it.1).collect();
+    let offsets: Vec<_> = SHARED.iter().filter(|zone| zone.0 == name).map(|zone| zone.1).collect();
     (!offsets.is_empty() && offset(name).is_none())
         .then(|| format!("replace {name} by {}", offsets.join(" or ")))
 }

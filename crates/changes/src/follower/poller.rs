@@ -178,10 +178,10 @@ impl Poller {
                 Request::Snapshot(file) => Finished::Snapshot(Snapshot::receive(&client, &clock, file).await),
                 Request::Hash => {
                     let response = within_scan(&client, client.hash_kv(revision)).await.ok();
-                    let hash = response.map(|it| HistoryHash {
+                    let hash = response.map(|response| HistoryHash {
                         revision,
-                        compacted: it.compact_revision,
-                        hash: it.hash,
+                        compacted: response.compact_revision,
+                        hash: response.hash,
                     });
                     Finished::Hash(hash)
                 }

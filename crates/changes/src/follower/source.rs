@@ -174,7 +174,7 @@ impl Source {
             return Ok(None);
         }
         let limits = within(CALL_TIMEOUT, self.client.stored_limits()).await?.limits;
-        let limits = limits.into_iter().filter_map(|it| Some((it.quota?, it.history_bytes)));
+        let limits = limits.into_iter().filter_map(|limit| Some((limit.quota?, limit.history_bytes)));
         let quotas = limits.map(|(quota, history_bytes)| {
             let (bytes, keys) = (quota.bytes.unsigned_abs(), quota.keys.unsigned_abs());
             let quota = Some(PrefixQuota { prefix: quota.prefix, bytes, keys });

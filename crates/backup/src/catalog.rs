@@ -109,8 +109,11 @@ impl CatalogBuilder {
         let segments = &mut self.add_object(object, written).segments;
         if segments.len() > BLOCK_SEGMENTS {
             let all = || segments.iter().copied();
-            let ends =
-                [all().min(), all().max_by_key(|object| object.name.last), all().max_by_key(|object| object.name.until)];
+            let ends = [
+                all().min(),
+                all().max_by_key(|object| object.name.last),
+                all().max_by_key(|object| object.name.until),
+            ];
             segments.retain(|segment| ends.contains(&Some(*segment)));
         }
     }
@@ -139,9 +142,9 @@ impl CatalogBuilder {
             chain.segments.sort_unstable();
             let mut reach = (0, 0);
             for block in chain.segments.chunks(BLOCK_SEGMENTS) {
-                reach = block
-                    .iter()
-                    .fold(reach, |(last, until), object| (object.name.last.max(last), object.name.until.max(until)));
+                reach = block.iter().fold(reach, |(last, until), object| {
+                    (object.name.last.max(last), object.name.until.max(until))
+                });
                 chain.reach.push(reach);
             }
         }
@@ -190,7 +193,9 @@ impl Chain {
     /// The highest revision and the highest time.
     pub(crate) fn end(&self) -> Point {
         let (revision, time) = self.reach.last().copied().unwrap_or_default();
-        self.snapshots.iter().fold(Point { chain: self.id, revision, time }, |end, snapshot| end.max(snapshot.name.end()))
+        self.snapshots
+            .iter()
+            .fold(Point { chain: self.id, revision, time }, |end, snapshot| end.max(snapshot.name.end()))
     }
 
     /// A chain begins with its first snapshot, unless that is missing.
@@ -223,8 +228,11 @@ impl Chain {
     fn leg(&self, snapshot: &Object, next: Option<Name>) -> Route {
         let base = snapshot.name;
         let blocks = self.reach.partition_point(|(last, until)| *last <= base.last && *until <= base.since);
-        let later =
-            self.segments.iter().skip(blocks * BLOCK_SEGMENTS).filter(|segment| segment.name.goes_beyond(&base));
+        let later = self
+            .segments
+            .iter()
+            .skip(blocks * BLOCK_SEGMENTS)
+            .filter(|segment| segment.name.goes_beyond(&base));
         let (mut end, mut segments, mut skipped) = (base.end(), Vec::new(), Vec::new());
         for segment in later {
             let name = segment.name;
@@ -265,8 +273,9 @@ impl Chain {
 
     /// The first segment, if it belongs to a snapshot that is missing.
     fn orphan(&self) -> Option<&Object> {
-        let is_orphan =
-            |segment: &&Object| self.snapshots.first().is_none_or(|first| !segment.name.goes_beyond(&first.name));
+        let is_orphan = |segment: &&Object| {
+            self.snapshots.first().is_none_or(|first| !segment.name.goes_beyond(&first.name))
+        };
         self.segments.first().filter(is_orphan)
     }
 

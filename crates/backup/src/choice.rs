@@ -19,7 +19,8 @@ impl Catalog {
             Target::Latest => self.chains_at(i64::MAX),
             Target::Time(time) => self.chains_at(time),
             Target::Revision(revision) => {
-                let found: Vec<_> = self.chains.iter().rev().filter(|chain| chain.has_revision(revision)).collect();
+                let found: Vec<_> =
+                    self.chains.iter().rev().filter(|chain| chain.has_revision(revision)).collect();
                 if found.is_empty() { Err(self.outside(&format!("revision {revision}"))) } else { Ok(found) }
             }
         }
@@ -40,7 +41,8 @@ impl Catalog {
             .ok_or_else(|| self.outside(&format!("state of {} or earlier", times::format(time))))?;
         let (begin, end, mut found) = (best.begin_time(), best.end(), vec![best]);
         // The clock of the store does not depend on the writers. It only shows that a lineage has come later.
-        let is_successor = |chain: &Chain| SUCCESSORS.contains(&chain.id.lineage().wrapping_sub(best.id.lineage()));
+        let is_successor =
+            |chain: &Chain| SUCCESSORS.contains(&chain.id.lineage().wrapping_sub(best.id.lineage()));
         for other in begun.into_iter().rev() {
             let (is_related, overlaps) = (other.id.has_lineage_of(best.id), other.last_time() > begin);
             let is_beside =
@@ -91,7 +93,8 @@ pub(crate) fn ambiguous(what: &str, chains: &[&Chain]) -> Error {
 /// Of the candidates for the newest state, which have one history, the chain with the highest revision.
 pub(crate) fn furthest<'a>(chains: &[&'a Chain]) -> Result<&'a Chain> {
     let newest = chains[0];
-    let order = |chain: &&Chain| (chain.end().revision, !times::is_future(chain.last_time()), chain.last_time());
+    let order =
+        |chain: &&Chain| (chain.end().revision, !times::is_future(chain.last_time()), chain.last_time());
     let furthest = chains.iter().copied().max_by_key(order).unwrap_or(newest);
     let is_later =
         newest.last_time() - furthest.last_time() > LAG_MILLIS && newest.written > furthest.written;

@@ -44,7 +44,7 @@ pub mod fuzzing;
 mod keys;
 mod listed;
 mod name;
-mod replica;
+mod replay;
 mod restore;
 mod restore_keys;
 mod retention;

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use crate::catalog::{Chain, Route};
 use crate::choice::{ambiguous, furthest};
 use crate::name::{Name, Object};
-use crate::replica::{Limit, Replica};
+use crate::replay::{Limit, Replay};
 use crate::{Backup, Catalog, Error, Point, Result, Target, blocking, joined, times};
 
 /// The number of segments that are read ahead. A day has thousands, and each request to a cloud takes a while.
@@ -39,7 +39,7 @@ pub struct RestoreOptions {
 #[derive(Debug)]
 pub struct Restored {
     backup: Backup,
-    pub(crate) replica: Replica,
+    pub(crate) replay: Replay,
     highest_revision: i64,
 }
 
@@ -47,13 +47,13 @@ impl Restored {
     /// The point.
     #[must_use]
     pub const fn point(&self) -> Point {
-        self.replica.point()
+        self.replay.point()
     }
 
     /// The number of keys.
     #[must_use]
     pub fn keys(&self) -> u64 {
-        self.replica.reader().keys()
+        self.replay.reader().keys()
     }
 
     /// The highest revision anywhere in the backup. Clients have seen at least this one.
@@ -73,7 +73,7 @@ impl Restored {
     /// If users or roles had changed at this point and no snapshot had saved them yet: the time of those in this state.
     #[must_use]
     pub fn stale_users(&self) -> Option<i64> {
-        self.replica.stale_users()
+        self.replay.stale_users()
     }
 
     /// Writes the state as a snapshot of etcd, and returns its size. The file is not synced.
@@ -81,9 +81,9 @@ impl Restored {
     /// # Errors
     /// Reading the state or writing the file failed.
     pub async fn write(self, file: File) -> Result<u64> {
-        let Self { backup, replica, .. } = self;
+        let Self { backup, replay, .. } = self;
         backup.show("writing the snapshot", 0, 0);
-        blocking(move || replica.write(file, |done, total| backup.show("writing the snapshot", done, total)))
+        blocking(move || replay.write(file, |done, total| backup.show("writing the snapshot", done, total)))
             .await
     }
 }
@@ -123,7 +123,7 @@ impl Backup {
         options.chain.as_deref().map(|chain| catalog.select(chain)).transpose()?;
         let chains = catalog.candidates(options.target)?;
         match self.reach(&catalog, &chains, options).await {
-            Ok(replica) => Ok(Restored { backup: self.clone(), replica, highest_revision }),
+            Ok(replay) => Ok(Restored { backup: self.clone(), replay, highest_revision }),
             Err(error @ Error::Broken { restorable: None, .. }) => {
                 let route = chains[0].route_to(options.target);
                 let before = route.map_or_else(|_| chains[0].first_time(), |route| route.snapshot.name.until);
@@ -162,7 +162,7 @@ impl Backup {
     }
 
     /// Restores the target from the best of its candidates.
-    async fn reach(&self, catalog: &Catalog, chains: &[&Chain], options: &RestoreOptions) -> Result<Replica> {
+    async fn reach(&self, catalog: &Catalog, chains: &[&Chain], options: &RestoreOptions) -> Result<Replay> {
         if let Target::Revision(revision) = options.target {
             return self.reach_revision(chains, revision, options).await;
         }
@@ -205,35 +205,35 @@ impl Backup {
         chains: &[&Chain],
         revision: i64,
         options: &RestoreOptions,
-    ) -> Result<Replica> {
+    ) -> Result<Replay> {
         let differ = || ambiguous(&format!("several chains have a revision {revision}"), chains);
-        let (mut kept, mut whole, mut broken, mut keys) = (None::<Replica>, Vec::new(), None, None);
+        let (mut kept, mut whole, mut broken, mut keys) = (None::<Replay>, Vec::new(), None, None);
         for chain in chains {
-            let replay = async {
+            let attempt = async {
                 let route = chain.route_to(Target::Revision(revision))?;
                 let lacking =
                     || Error::broken(format!("the objects that lead to revision {revision} are missing"));
                 let obstacle = (revision > route.end.revision).then(|| route.gap().unwrap_or_else(lacking));
                 self.follow(&route, Limit { revision, ..Limit::NONE }, obstacle, options).await
             };
-            match replay.await {
-                Ok(replica) => {
+            match attempt.await {
+                Ok(replay) => {
                     whole.push(chain.id);
                     if chains.len() > 1 {
-                        let digest = replica.digest(revision).await?;
+                        let digest = replay.digest(revision).await?;
                         if keys.replace(digest.clone()).is_some_and(|other| other != digest) {
                             return Err(differ());
                         }
                     }
-                    kept.get_or_insert(replica);
+                    kept.get_or_insert(replay);
                 }
                 Err(error @ Error::Broken { .. }) => broken = broken.or(Some(error)),
                 Err(error) => return Err(error),
             }
         }
-        let replica = kept.ok_or_else(|| broken.unwrap_or_else(differ))?;
+        let replay = kept.ok_or_else(|| broken.unwrap_or_else(differ))?;
         let is_known = |chain: &&Chain| whole.iter().any(|id| id.has_lineage_of(chain.id));
-        if chains.iter().all(is_known) { Ok(replica) } else { Err(differ()) }
+        if chains.iter().all(is_known) { Ok(replay) } else { Err(differ()) }
     }
 
     /// Replays a route up to a limit. An obstacle is returned after the replay, so that the point which it calls
@@ -244,16 +244,16 @@ impl Backup {
         limit: Limit,
         obstacle: Option<Error>,
         options: &RestoreOptions,
-    ) -> Result<Replica> {
-        let mut replica = self.load(&route.snapshot).await?;
-        replica.hashes.are_checked = !options.skip_hash_check;
-        let replica = self.replay(replica, &within(route, limit), limit).await?;
-        obstacle.map_or(Ok(()), |error| Err(error.after(Some(replica.point()))))?;
-        Ok(replica)
+    ) -> Result<Replay> {
+        let mut replay = self.load(&route.snapshot).await?;
+        replay.hashes.are_checked = !options.skip_hash_check;
+        let replay = self.replay(replay, &within(route, limit), limit).await?;
+        obstacle.map_or(Ok(()), |error| Err(error.after(Some(replay.point()))))?;
+        Ok(replay)
     }
 
     /// Downloads and imports a snapshot.
-    pub(crate) async fn load(&self, snapshot: &Object) -> Result<Replica> {
+    pub(crate) async fn load(&self, snapshot: &Object) -> Result<Replay> {
         let show = |done| self.show("reading the snapshot", done, snapshot.bytes);
         show(0);
         let (name, file) = (snapshot.name, self.download(snapshot, self.temp_file()?, show).await?);
@@ -264,17 +264,17 @@ impl Backup {
             .permissions(private)
             .tempdir_in(&self.temp_dir);
         let directory = directory.map_err(self.temp_error())?;
-        blocking(move || Replica::load(name, file, directory)).await
+        blocking(move || Replay::load(name, file, directory)).await
     }
 
-    /// Applies segments to the replica of a snapshot. An [`Error::Broken`] has its restorable point.
+    /// Applies segments to the replay of a snapshot. An [`Error::Broken`] has its restorable point.
     pub(crate) async fn replay(
         &self,
-        mut replica: Replica,
+        mut replay: Replay,
         segments: &[Object],
         limit: Limit,
-    ) -> Result<Replica> {
-        let (base, total) = (replica.point(), segments.iter().map(|segment| segment.bytes).sum());
+    ) -> Result<Replay> {
+        let (base, total) = (replay.point(), segments.iter().map(|segment| segment.bytes).sum());
         let reads = segments.iter().copied().map(|object| {
             let backup = self.clone();
             async move { (object, joined(tokio::spawn(async move { backup.segment(&object).await }).await)) }
@@ -297,11 +297,11 @@ impl Backup {
                     time: name.since.max(base.time),
                     ..base
                 };
-                let applied = Result::and_then(segment, |segment| replica.apply(segment, limit));
+                let applied = Result::and_then(segment, |segment| replay.apply(segment, limit));
                 applied.map_err(|error| error.after(Some(before)))?;
                 done += bytes;
             }
-            Ok(replica)
+            Ok(replay)
         });
         tokio::join!(read, apply).1
     }
@@ -323,7 +323,7 @@ impl Backup {
             let limit = Limit { revision, ..Limit::NONE };
             let segments = within(&chain.route(snapshot), limit);
             match async { self.replay(self.load(snapshot).await?, &segments, limit).await }.await {
-                Ok(replica) => return Ok(Some(replica.point())),
+                Ok(replay) => return Ok(Some(replay.point())),
                 Err(Error::Broken { restorable: None, .. }) => {}
                 Err(Error::Broken { restorable, .. }) => return Ok(restorable),
                 Err(error) => return Err(error),

@@ -89,7 +89,7 @@ impl Restored {
         let mut range = RangeOptions::prefix(prefix);
         range.limit = 1;
         range.keys_only = true;
-        Ok(!self.replica.reader().range(&range)?.key_values()?.is_empty())
+        Ok(!self.replay.reader().range(&range)?.key_values()?.is_empty())
     }
 
     /// Compares the restored keys under a prefix with a cluster's keys, and reports each in key order. Each write is
@@ -103,7 +103,7 @@ impl Restored {
         options: &KeyOptions,
         mut report: impl FnMut(&[u8], KeyOutcome),
     ) -> Result<()> {
-        let reader = self.replica.reader();
+        let reader = self.replay.reader();
         let mut range = RangeOptions::prefix(options.prefix.clone());
         (range.limit, range.keys_only) = (PAGE_KEYS.into(), true);
         loop {

@@ -57,7 +57,8 @@ impl Chain {
     /// The snapshot from which a restore to `cutoff` starts. A writer whose clock is behind gives old times to new
     /// snapshots, so the search ends at the first snapshot in the window.
     fn base(&self, cutoff: i64) -> Option<Name> {
-        let names = self.snapshots.iter().map(|snapshot| snapshot.name).filter(|name| !times::is_future(name.until));
+        let names =
+            self.snapshots.iter().map(|snapshot| snapshot.name).filter(|name| !times::is_future(name.until));
         names.take_while(|name| name.until <= cutoff).last()
     }
 }
@@ -68,7 +69,8 @@ impl Catalog {
     /// runs only now and then still expires.
     pub(crate) fn cutoff(&self, now: i64, retention: i64, gap_max: i64) -> i64 {
         let snapshots = self.chains.iter().flat_map(|chain| &chain.snapshots);
-        let mut times: Vec<i64> = snapshots.map(|snapshot| snapshot.name.until).filter(|time| *time <= now).collect();
+        let mut times: Vec<i64> =
+            snapshots.map(|snapshot| snapshot.name.until).filter(|time| *time <= now).collect();
         times.sort_unstable();
         let (mut reached, mut left, mut long_gap) = (now, retention, 0);
         for time in times.into_iter().rev() {
@@ -105,8 +107,9 @@ impl Catalog {
     #[cfg(any(test, feature = "fuzzing"))]
     pub(crate) fn retained(&self, cutoff: i64) -> Vec<Name> {
         let expired = self.expired(cutoff);
-        let stays =
-            |name: &Name| !expired.iter().any(|(chain, expiry)| chain.id == name.chain && expiry.covers(name));
+        let stays = |name: &Name| {
+            !expired.iter().any(|(chain, expiry)| chain.id == name.chain && expiry.covers(name))
+        };
         self.objects().map(|object| object.name).filter(stays).collect()
     }
 }

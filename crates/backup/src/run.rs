@@ -508,10 +508,10 @@ impl Run {
     async fn end_chain(&mut self, reason: &str, goes_on: bool) -> Result<()> {
         self.monitor.warn(&format!("a new chain begins, because {reason}"));
         self.unfollow().await?;
-        let ended = self
-            .chain
-            .take()
-            .map(|chain| Predecessor { chain: chain.id, end: Some((chain.position.revision, chain.position.time)) });
+        let ended = self.chain.take().map(|chain| Predecessor {
+            chain: chain.id,
+            end: Some((chain.position.revision, chain.position.time)),
+        });
         self.predecessor =
             ended.or(self.predecessor).map(|last| Predecessor { end: last.end.filter(|_| goes_on), ..last });
         Ok(())

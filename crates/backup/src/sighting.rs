@@ -98,7 +98,9 @@ impl Backup {
         let snapshot = chain.snapshots.iter().map(|snapshot| snapshot.name).find(|name| name.since >= time);
         let mut found: Vec<_> =
             snapshot.map(|name| Point { time: name.since, ..name.end() }).into_iter().collect();
-        for object in chain.segments.iter().filter(|segment| (segment.name.since..segment.name.until).contains(&time)) {
+        for object in
+            chain.segments.iter().filter(|segment| (segment.name.since..segment.name.until).contains(&time))
+        {
             match self.next_observation(object, time).await {
                 Err(Error::Broken { .. }) => {}
                 next => found.extend(next?),
@@ -135,11 +137,14 @@ impl Backup {
     ) -> Result<Option<(Point, Option<Point>)>> {
         let Some(chain) = catalog.chains.iter().find(|chain| chain.id == id) else { return Ok(None) };
         let before = self.sightings_in(chain, time).await?.into_iter().max_by_key(|seen| seen.time);
-        let Some(before) = before.map(|seen| Point { chain: id, revision: seen.revision, time: seen.time }) else {
+        let Some(before) = before.map(|seen| Point { chain: id, revision: seen.revision, time: seen.time })
+        else {
             return Ok(None);
         };
         let later = chain.segments.iter().filter(|segment| segment.name.until > time.max(segment.name.since));
-        let Some(object) = later.min_by_key(|segment| segment.name.until) else { return Ok(Some((before, None))) };
+        let Some(object) = later.min_by_key(|segment| segment.name.until) else {
+            return Ok(Some((before, None)));
+        };
         Ok(Some((before, self.next_observation(object, time).await?)))
     }
 

@@ -163,8 +163,10 @@ impl Store {
     async fn stamp(&self, name: &Name, bytes: u64, result: &PutResult) -> Stamp {
         let file = self.directory.as_ref().map(|directory| directory.join(name.to_string()));
         let metadata = blocking(|| fs::metadata(file?).ok()).await;
-        metadata
-            .map_or_else(|| Stamp::of_tag(bytes, result.e_tag.as_deref()), |file| Stamp::of_file(bytes, &file))
+        metadata.map_or_else(
+            || Stamp::of_tag(bytes, result.e_tag.as_deref()),
+            |file| Stamp::of_file(bytes, &file),
+        )
     }
 
     /// Deletes objects. Another `run` may have deleted them already.

@@ -148,7 +148,7 @@ impl Saved {
     async fn revision(&self, history: &History, target: Target) -> Result<i64> {
         let restored = self.restore(target).await?;
         let revision = restored.point().revision;
-        assert_eq!(restored.replica.reader().hash_kv(0).unwrap().hash, history.states[index(revision)].1);
+        assert_eq!(restored.replay.reader().hash_kv(0).unwrap().hash, history.states[index(revision)].1);
         Ok(revision)
     }
 }
@@ -306,7 +306,7 @@ async fn compactions_quotas_and_changed_users_count_from_their_observation_on() 
     let saved = Saved::new(&history.objects());
     for (time, expected) in [(observed(11) - 1, (-1, false, None)), (observed(11), (10, true, Some(9200)))] {
         let restored = saved.restore(Target::Time(time)).await.unwrap();
-        let (compacted, stale_users) = (restored.replica.reader().compact_revision(), restored.stale_users());
+        let (compacted, stale_users) = (restored.replay.reader().compact_revision(), restored.stale_users());
         let path = saved.directory.path().join("out.db");
         restored.write(fs::File::create(&path).unwrap()).await.unwrap();
         assert!(datadir::verify_snapshot(&path).unwrap());
@@ -434,7 +434,7 @@ async fn a_backup_of_7c17a6f_is_restored() {
     let backup =
         Backup::new(Store::open(&format!("{files}/store")).unwrap(), keys, temporary.path().to_owned());
     let restored = backup.restore(&RestoreOptions::default()).await.unwrap();
-    assert_eq!(restored.replica.reader().hash_kv(4).unwrap().hash, 1_562_576_432);
+    assert_eq!(restored.replay.reader().hash_kv(4).unwrap().hash, 1_562_576_432);
     let verified = backup.verify(None).await.unwrap();
     assert_eq!((verified.hashes, verified.problems), (1, Vec::new()));
 }

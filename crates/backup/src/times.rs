@@ -68,8 +68,11 @@ fn duration(text: &str) -> Option<Duration> {
 /// The text is no time.
 pub fn parse(text: &str, now: i64) -> Result<i64> {
     // `systemctl status` appends the age.
-    let words =
-        text.split_once("; ").filter(|parts| parts.1.trim().ends_with("ago")).map_or(text, |parts| parts.0).trim();
+    let words = text
+        .split_once("; ")
+        .filter(|parts| parts.1.trim().ends_with("ago"))
+        .map_or(text, |parts| parts.0)
+        .trim();
     let before = match words {
         "now" => Some(Duration::ZERO),
         _ => duration(words.trim_start_matches('-').trim_end_matches("ago")),

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::io;
 
 use crate::name::Name;
-use crate::replica::Limit;
+use crate::replay::Limit;
 use crate::retention::Expiry;
 use crate::{Backup, Catalog, Error, Point, Result};
 
@@ -62,7 +62,8 @@ impl Findings {
         self.reached(*restorable);
         if self.known.insert(problem.clone()) {
             self.problems.push((name, error.to_string()));
-        } else if let Some((known, _)) = self.problems.iter_mut().rfind(|entry| entry.1.starts_with(problem)) {
+        } else if let Some((known, _)) = self.problems.iter_mut().rfind(|entry| entry.1.starts_with(problem))
+        {
             *known = name;
         }
         Ok(())
@@ -103,8 +104,10 @@ impl Backup {
                 let has_shrunk = new.is_none_or(|new| {
                     base != old.snapshots.first() || new.segments.first() != old.segments.first()
                 });
-                let is_replaced =
-                    now.chains.iter().any(|chain| !chain.snapshots.is_empty() && chain.last_time() > old.last_time());
+                let is_replaced = now
+                    .chains
+                    .iter()
+                    .any(|chain| !chain.snapshots.is_empty() && chain.last_time() > old.last_time());
                 let expiry =
                     base.map(|base| Expiry::Before(base.name)).or(is_replaced.then_some(Expiry::All));
                 if let Some(expiry) = expiry.filter(|_| has_shrunk) {
@@ -126,23 +129,23 @@ impl Backup {
             let (mut before, mut replayed) = (findings.verified.newest, None);
             for leg in chain.legs() {
                 read.insert(leg.snapshot.name);
-                let replay = async {
+                let attempt = async {
                     let (name, replayed) = (leg.snapshot.name, replayed.take());
-                    let replica = self.load(&leg.snapshot).await?;
+                    let replay = self.load(&leg.snapshot).await?;
                     if replayed.is_some() {
-                        findings.compared(name, replayed == replica.digest(name.last).await?);
+                        findings.compared(name, replayed == replay.digest(name.last).await?);
                     }
-                    self.replay(replica, &leg.segments, Limit::NONE).await
+                    self.replay(replay, &leg.segments, Limit::NONE).await
                 };
-                match replay.await {
-                    Ok(replica) => {
+                match attempt.await {
+                    Ok(replay) => {
                         read.extend(leg.segments.iter().map(|segment| segment.name));
-                        findings.verified.hashes += replica.hashes.equal;
-                        findings.verified.incomparable_hashes += replica.hashes.incomparable;
+                        findings.verified.hashes += replay.hashes.equal;
+                        findings.verified.incomparable_hashes += replay.hashes.incomparable;
                         // The revision of the next snapshot is restored from that snapshot, which may be broken.
                         let next = chain.snapshots.iter().find(|next| next.name > leg.snapshot.name);
                         if let Some(next) = next {
-                            replayed = replica.digest(next.name.last).await?;
+                            replayed = replay.digest(next.name.last).await?;
                         }
                         let revision = leg.end.revision.min(next.map_or(i64::MAX, |next| next.name.last - 1));
                         if revision >= leg.snapshot.name.last {

@@ -101,7 +101,8 @@ impl Jobs {
         while let Some((name, position)) = reads.next().await {
             let before = base.end().max(Point { chain: name.chain, revision: name.start, time: name.since });
             let position = position.map_err(|error| error.after((name != base).then_some(before)))?;
-            audit.foreign = audit.foreign.into_iter().chain([position]).max_by_key(|foreign| foreign.revision);
+            audit.foreign =
+                audit.foreign.into_iter().chain([position]).max_by_key(|foreign| foreign.revision);
             self.readable.lock().insert(name, stamps[&name]);
         }
         self.readable.lock().retain(|name, _| is_behind(name, &base));

@@ -140,14 +140,16 @@ impl Jobs {
             if own.is_none_or(|own| own.cluster != chain.id.cluster) {
                 let recorded = cluster_retention(&self.backup, &outline, chain.id.cluster).await?;
                 let millis = recorded.map_or(i64::MAX, |recorded| recorded.millis).max(retention.millis);
-                let Some((_, later)) = expired(millis).into_iter().find(|(other, _)| other.id == chain.id) else {
+                let Some((_, later)) = expired(millis).into_iter().find(|(other, _)| other.id == chain.id)
+                else {
                     continue;
                 };
                 expiry = later;
             }
             let lineage = outline.chains.iter().filter(|other| other.id.has_lineage_of(chain.id));
-            let last =
-                lineage.filter_map(|related| related.snapshots.last()).max_by_key(|snapshot| (snapshot.name.last, snapshot.name.until));
+            let last = lineage
+                .filter_map(|related| related.snapshots.last())
+                .max_by_key(|snapshot| (snapshot.name.last, snapshot.name.until));
             if let Some(last) = last.filter(|_| !is_audited)
                 && let Err(error) = self.read(*last).await
             {

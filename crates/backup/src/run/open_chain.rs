@@ -105,7 +105,8 @@ impl OpenChain {
         // A process that fails at each start must not look fresh.
         monitor.reset(0, chain.last_time());
         monitor.update(|status| status.snapshot_time = snapshot.name.until);
-        let tail = Tail { snapshot, floor: earlier.last().map_or(0, |object| object.name.start), end: chain.end() };
+        let tail =
+            Tail { snapshot, floor: earlier.last().map_or(0, |object| object.name.start), end: chain.end() };
         match last_position(backup, tail).await {
             Ok(found) => Ok(found.map(|(position, saved_users, route)| Self {
                 tail: Some(tail),

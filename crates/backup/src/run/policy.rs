@@ -48,7 +48,9 @@ impl Policy {
         let clusters: BTreeSet<u64> = outline.chains.iter().map(|chain| chain.id.cluster).collect();
         let mut recorded = BTreeMap::new();
         for cluster in clusters.into_iter().filter(|_| is_inherited) {
-            recorded.extend(cluster_retention(backup, outline, cluster).await?.map(|retention| (cluster, retention)));
+            recorded.extend(
+                cluster_retention(backup, outline, cluster).await?.map(|retention| (cluster, retention)),
+            );
         }
         let policy = Self {
             retention,
@@ -135,8 +137,8 @@ async fn newest_retention(backup: &Backup, outline: &Catalog) -> Result<Option<R
     let mut chains = outline.chains.iter().rev().filter(|chain| !chain.segments.is_empty());
     let Some(newest) = chains.next() else { return Ok(None) };
     let mut longest = recorded_retention(backup, newest).await?;
-    for other in
-        chains.filter(|chain| chain.id.cluster != newest.id.cluster && chain.last_time() > newest.begin_time())
+    for other in chains
+        .filter(|chain| chain.id.cluster != newest.id.cluster && chain.last_time() > newest.begin_time())
     {
         let both = longest.zip(recorded_retention(backup, other).await?);
         longest = both.map(|(longest, other)| if other.millis > longest.millis { other } else { longest });

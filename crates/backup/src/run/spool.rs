@@ -62,8 +62,9 @@ impl Spool {
 
     /// Releases the held segments of a chain that `keep` selects, and drops the others.
     pub(super) fn release(&mut self, chain: ChainId, keep: impl Fn(&Name) -> bool) -> io::Result<()> {
-        self.segments
-            .retain_mut(|file| file.name.chain != chain || !std::mem::take(&mut file.is_held) || keep(&file.name));
+        self.segments.retain_mut(|file| {
+            file.name.chain != chain || !std::mem::take(&mut file.is_held) || keep(&file.name)
+        });
         self.shrink()
     }
 

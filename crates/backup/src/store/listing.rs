@@ -63,8 +63,9 @@ impl Store {
     /// The chains, without a look at their objects.
     pub(crate) async fn chains(&self) -> Result<Vec<ChainId>> {
         if let Some(directory) = self.directory.clone() {
-            let ids =
-                move || Ok(entries(&directory)?.flatten().filter_map(|entry| ChainId::parse(&entry.0)).collect());
+            let ids = move || {
+                Ok(entries(&directory)?.flatten().filter_map(|entry| ChainId::parse(&entry.0)).collect())
+            };
             return blocking(ids).await.map_err(|error: io::Error| self.failed("list", &error));
         }
         let listing = self.within(PAGE_BYTES, self.objects.list_with_delimiter(None)).await?;

@@ -21,7 +21,9 @@ async fn a_point_comes_from_the_writer_that_was_present() {
     // Chains of older versions have random lineages.
     for lineage in [0, 500] {
         let (present, mut away) = (in_lineage(0, 0), in_lineage(lineage, 0));
-        away.records.retain(|record| !matches!(record, Record::Observation(seen) if (3000..12_000).contains(&seen.time)));
+        away.records.retain(
+            |record| !matches!(record, Record::Observation(seen) if (3000..12_000).contains(&seen.time)),
+        );
         let saved =
             Saved::new(&[present.objects(), vec![away.snapshot(2)], away.segments(&[0, 16])].concat());
         for (target, revision) in
@@ -35,7 +37,9 @@ async fn a_point_comes_from_the_writer_that_was_present() {
 #[tokio::test]
 async fn the_observations_around_a_time_show_a_pause_however_the_catching_up_is_cut() {
     let mut paused = in_lineage(0, 0);
-    paused.records.retain(|record| !matches!(record, Record::Observation(seen) if (3000..12_000).contains(&seen.time)));
+    paused
+        .records
+        .retain(|record| !matches!(record, Record::Observation(seen) if (3000..12_000).contains(&seen.time)));
     for cut in 1..16 {
         let saved = Saved::new(&[vec![paused.snapshot(1)], paused.segments(&[0, cut, 16])].concat());
         let catalog = saved.backup.catalog().await.unwrap();
@@ -134,11 +138,17 @@ async fn a_clock_that_was_ahead_does_not_hide_later_revisions() {
 fn the_last_state_of_each_lineage_stays() {
     let old = in_lineage(0, 0);
     for (lineage, revisions, stays) in [(1, 0, true), (1, 100, true), (0, 0, true), (0, 100, false)] {
-        let later =
-            |name: Name| Name { start: name.start + revisions, last: name.last + revisions, ..delayed(name, 20_000) };
+        let later = |name: Name| Name {
+            start: name.start + revisions,
+            last: name.last + revisions,
+            ..delayed(name, 20_000)
+        };
         let all = catalog(names(&old).chain(names(&in_lineage(lineage, 0)).map(later)));
         let ranges = catalog(all.retained(1_000_000)).ranges();
-        assert_eq!(ranges.iter().any(|range| (range.to.chain, range.to.revision) == (old.chain, LAST)), stays);
+        assert_eq!(
+            ranges.iter().any(|range| (range.to.chain, range.to.revision) == (old.chain, LAST)),
+            stays
+        );
     }
 }
 

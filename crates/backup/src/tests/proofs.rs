@@ -10,7 +10,9 @@ async fn refusal(saved: &Saved, time: i64) -> String {
 #[tokio::test]
 async fn a_time_in_an_outage_with_writes_is_refused() {
     let mut history = history();
-    history.records.retain(|record| !matches!(record, Record::Observation(seen) if (3000..12_000).contains(&seen.time)));
+    history
+        .records
+        .retain(|record| !matches!(record, Record::Observation(seen) if (3000..12_000).contains(&seen.time)));
     for cut in [3, 8, 13] {
         let saved = Saved::new(&[vec![history.snapshot(1)], history.segments(&[0, cut, 16])].concat());
         for time in [observed(2) + 1, 7000, observed(12) - 1] {

@@ -24,8 +24,9 @@ const SHARED: [(&str, &str, &str); 10] = [
 
 /// The offset of a name in capitals. If several zones share the name, the zone of this host must be one of them.
 pub(super) fn offset(name: &str) -> Option<&'static str> {
-    let unique =
-        UNIQUE.split(' ').find_map(|zone| zone.strip_prefix(name).filter(|offset| offset.starts_with(['+', '-'])));
+    let unique = UNIQUE
+        .split(' ')
+        .find_map(|zone| zone.strip_prefix(name).filter(|offset| offset.starts_with(['+', '-'])));
     let is_local =
         |start| rule(&std::env::var("TZ").unwrap_or_else(|_| "/etc/localtime".to_owned())).starts_with(start);
     unique.or_else(|| SHARED.iter().find(|zone| zone.0 == name && is_local(zone.2)).map(|zone| zone.1))

@@ -78,7 +78,7 @@ pub(super) fn apply(
             promote(cx, txn, &mut record, promotion)?;
         }
         Step::Force(raise) if phase != Phase::Primary => {
-            take_over(cx, txn, &mut record, &[]);
+            become_primary(cx, txn, &mut record, &[]);
             compacted = Some(txn.raise_revision(raise));
             cx.observer.notify(Event::RevisionRaised);
         }
@@ -222,12 +222,12 @@ fn promote(
         .leases
         .into_iter()
         .for_each(|lease| records::grant(txn, &cx.state.lessor, lease, (cx.lease_now)()));
-    take_over(cx, txn, record, &promotion.remaining);
+    become_primary(cx, txn, record, &promotion.remaining);
     Ok(())
 }
 
 /// Ends the role of a standby. Older checkpoints of leases know nothing of the renewals at the source.
-fn take_over(
+fn become_primary(
     cx: Context<'_>,
     txn: &mut WriteTxn<'_>,
     record: &mut StandbyRecord,

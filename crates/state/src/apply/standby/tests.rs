@@ -164,8 +164,9 @@ fn a_promotion_needs_all_revisions_and_leases_and_replaces_the_checkpoints() {
 
     let lessor = &member.state().lessor;
     lessor.promote(Duration::ZERO, Duration::ZERO);
-    let left =
-        |id| lessor.time_to_live(LeaseId::new(id), Duration::ZERO, false).ok().map(|lease| lease.remaining_ttl);
+    let left = |id| {
+        lessor.time_to_live(LeaseId::new(id), Duration::ZERO, false).ok().map(|lease| lease.remaining_ttl)
+    };
     assert_eq!([1, 2, 3, 4].map(left), [Some(1000), Some(70), None, Some(40)]);
     member.apply(&put()).unwrap();
     assert_eq!(AppliedMeta::open(&*member.0).unwrap().features, 0);

@@ -35,8 +35,9 @@ impl Limit {
     pub(crate) const NONE: Self = Self { revision: i64::MAX, time: i64::MAX };
 }
 
+/// The state of the source after a snapshot and the segments that were applied so far.
 #[derive(Debug)]
-pub(crate) struct Replica {
+pub(crate) struct Replay {
     store: mvcc::Store,
     lessor: Lessor,
     backend: Arc<DiskBackend>,
@@ -79,7 +80,7 @@ impl Observed {
 pub(crate) struct Hashes {
     pub(crate) are_checked: bool,
     pub(crate) equal: usize,
-    /// The hashes that cover etcd's record of `--bump-revision`, which a replica does not have.
+    /// The hashes that cover etcd's record of `--bump-revision`, which a replay does not have.
     pub(crate) incomparable: usize,
     /// The last point that is known to be right.
     confirmed: Point,
@@ -116,7 +117,7 @@ impl Hashes {
     }
 }
 
-impl Replica {
+impl Replay {
     /// Imports the snapshot with this name into an empty directory.
     pub(crate) fn load(snapshot: Name, file: File, directory: TempDir) -> Result<Self> {
         let reader = Reader::new(file)?;
@@ -167,7 +168,7 @@ impl Replica {
         self.store.reader()
     }
 
-    /// A digest of the keys of a revision, with their values, revisions and leases. `None` if the replica does not
+    /// A digest of the keys of a revision, with their values, revisions and leases. `None` if the replay does not
     /// have the revision.
     pub(crate) fn digest(&self, revision: i64) -> impl Future<Output = Result<Option<Vec<u8>>>> + use<> {
         let reader = self.reader();
@@ -188,7 +189,7 @@ impl Replica {
         })
     }
 
-    /// Applies the records of a segment that are new and within the limit. After an error the replica is useless.
+    /// Applies the records of a segment that are new and within the limit. After an error the replay is useless.
     pub(crate) fn apply(&mut self, mut segment: Segment, limit: Limit) -> Result<()> {
         let (name, reader) = (segment.name, self.store.reader());
         let foreign = |revision| {

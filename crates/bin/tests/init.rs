@@ -752,8 +752,8 @@ fn a_backup_and_kubernetes_can_be_added_later() {
     assert!(steps.contains(servers) && steps.contains(DEPLOY), "{steps}");
     assert_eq!(workstation.setting("a", "AUTO_COMPACTION_RETENTION"), "0");
     let direct = Workstation::with_cluster("--kubernetes --backup gs://bucket/prod");
-    let variables = |it: &Workstation| {
-        let text = it.read("a/etcd-rs.env");
+    let variables = |workstation: &Workstation| {
+        let text = workstation.read("a/etcd-rs.env");
         let lines = text.lines().filter(|line| line.starts_with("ETCD_") && !line.contains("_TOKEN="));
         lines.map(str::to_owned).collect::<BTreeSet<_>>()
     };

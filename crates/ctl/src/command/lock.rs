@@ -108,7 +108,9 @@ async fn expiry(lock_session: &client::Session) -> client::Error {
         loop {
             let sent = Instant::now();
             let ttl = match lock_session.client().lease_keep_alive_each(&[lock_session.lease()]).await {
-                Ok(renewed) => renewed.first().map(|it| Duration::from_secs(it.ttl.max(0).unsigned_abs())),
+                Ok(renewed) => {
+                    renewed.first().map(|response| Duration::from_secs(response.ttl.max(0).unsigned_abs()))
+                }
                 Err(_) => None,
             };
             if let Some(ttl) = ttl {

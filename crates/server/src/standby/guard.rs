@@ -115,7 +115,8 @@ impl Standby {
         match self.link.dialer.connect(url).await {
             // Two clusters may have the same id.
             Ok(source) if source.cluster() == self.member.cluster_id.get() => {
-                let is_own = self.status_of(source.client()).await?.is_some_and(|it| it.tag == record.tag);
+                let is_own =
+                    self.status_of(source.client()).await?.is_some_and(|status| status.tag == record.tag);
                 Ok((!is_own).then_some(source))
             }
             // This cluster may refuse the credentials for the source.
@@ -125,7 +126,7 @@ impl Standby {
                     .members
                     .list()
                     .iter()
-                    .any(|it| it.client_ur_ls.iter().any(|own| own == url)) =>
+                    .any(|member| member.client_ur_ls.iter().any(|own| own == url)) =>
             {
                 Ok(None)
             }

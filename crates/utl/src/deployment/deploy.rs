@@ -94,7 +94,7 @@ fn run(invocation: &Invocation) -> Outcome {
                 format!("No host was changed. To leave this one out, name the others: {}", others.join(" "))
             }
         };
-        selected.iter().any(|it| it == name).then_some(hint)
+        selected.iter().any(|chosen| chosen == name).then_some(hint)
     })?;
     restore::expect_none_pending(&hosts, &path)?;
     let census = Census::take(&hosts)?;
@@ -146,8 +146,10 @@ fn run(invocation: &Invocation) -> Outcome {
     }
     rollout.run(&plans)?;
     let is_reached = |name: &str| hosts.iter().any(|host| host.name() == name && host.is_reached());
-    if let Some(member) =
-        directory.members.iter().find(|it| it.files.contains_key(BACKUP.file) && !is_reached(&it.name))
+    if let Some(member) = directory
+        .members
+        .iter()
+        .find(|member| member.files.contains_key(BACKUP.file) && !is_reached(&member.name))
     {
         let name = &member.name;
         return Err(Failure::error(format!(

@@ -25,7 +25,7 @@ pub(super) fn repeated(mut words: impl Iterator<Item = Vec<u8>>, flags: &str) ->
             "--yes" => {}
             "--prefix" => line.push(format!("--prefix={}", shell_word(&value()))),
             "--user" => line.extend(
-                value().split(|byte| *byte == b':').next().map(|it| format!("--user={}", shell_word(it))),
+                value().split(|byte| *byte == b':').next().map(|user| format!("--user={}", shell_word(user))),
             ),
             _ if REPLACED.contains(&name) => drop(value()),
             _ => line.push(shell_word(&word)),

@@ -92,9 +92,10 @@ async fn verify(invocation: Invocation) -> Outcome {
             "Checked {objects} ({bytes}), and compared {} with the source's",
             counted(found.hashes, "HashKV result")
         ))?;
-        say(found
-            .newest
-            .map_or_else(|| "Nothing can be restored".to_owned(), |it| format!("The newest point is {it}")))?;
+        say(found.newest.map_or_else(
+            || "Nothing can be restored".to_owned(),
+            |point| format!("The newest point is {point}"),
+        ))?;
     }
     if found.incomparable_hashes > 0 {
         err_line(format!(

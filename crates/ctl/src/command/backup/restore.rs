@@ -167,7 +167,7 @@ fn check_destination(parsed: &Parsed, path: &Path, directory: &Path) -> Outcome 
     let mut part = path.as_os_str().to_owned();
     part.push(".part");
     for file in [path, part.as_ref()] {
-        if file.metadata().is_ok_and(|it| it.is_file() && it.len() < KEY_FILE_BYTES_MAX)
+        if file.metadata().is_ok_and(|metadata| metadata.is_file() && metadata.len() < KEY_FILE_BYTES_MAX)
             && Keys::read(file).is_ok()
         {
             return Err(Failure::bad_args(format!(
@@ -177,7 +177,7 @@ fn check_destination(parsed: &Parsed, path: &Path, directory: &Path) -> Outcome 
         }
     }
     let store = Store::open(super::location(parsed)?)?.directory();
-    if store.is_some_and(|store| directory.canonicalize().is_ok_and(|it| it.starts_with(store))) {
+    if store.is_some_and(|store| directory.canonicalize().is_ok_and(|path| path.starts_with(store))) {
         return Err(Failure::bad_args(format!(
             "{} is inside the backup; export to another directory",
             path.display()

@@ -267,7 +267,8 @@ impl Newcomer<'_, '_> {
         let waiting = others.iter().filter_map(|(name, found)| {
             let Responder::Empty(empty) = found else { return None };
             let offered = empty.view.or(empty.restore_view);
-            let restores = [false, true].into_iter().find(|it| offered.is_some() && offered == view_of(*it));
+            let restores =
+                [false, true].into_iter().find(|restores| offered.is_some() && offered == view_of(*restores));
             Some(PeerState::Waiting { name, has_data: empty.has_data, restores })
         });
         let serving = clusters
@@ -545,7 +546,7 @@ fn peer_urls(cluster: &RemoteCluster) -> impl Iterator<Item = &String> {
 fn survivors(clusters: &[(&Url, &RemoteCluster)]) -> String {
     let names = clusters.iter().map(|(url, cluster)| {
         let member =
-            cluster.members.iter().find(|member| member.peer_urls.iter().any(|it| it == url.as_str()));
+            cluster.members.iter().find(|member| member.peer_urls.iter().any(|own| own == url.as_str()));
         member.map_or(url.as_str(), |member| &member.name)
     });
     Vec::from_iter(names.collect::<BTreeSet<_>>()).join(", ")

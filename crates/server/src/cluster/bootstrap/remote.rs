@@ -64,7 +64,7 @@ pub(super) async fn ask(dial: &dyn Dial, url: &Url, timeout: Duration) -> Result
     let id = id.ok_or("the response has no cluster id")?;
     members.sort_by_key(|member| member.id);
     let earlier_request =
-        head.get(EARLIER_REQUEST).and_then(|it| it.to_str().ok()?.parse().ok()).unwrap_or(0);
+        head.get(EARLIER_REQUEST).and_then(|value| value.to_str().ok()?.parse().ok()).unwrap_or(0);
     let is_etcd = is_etcd(dial, url, timeout).await;
     Ok(RemoteCluster { id: ClusterId::new(id), members, is_etcd, earlier_request })
 }

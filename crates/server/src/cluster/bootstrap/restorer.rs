@@ -328,8 +328,9 @@ impl<'a> Restorer<'a> {
             choice = "To restore the last saved revision instead";
         }
         let mut older = format!("{}@to-revision={}@chain={}", self.number(), before.revision, before.chain);
-        let is_kept =
-            |option: &&str| ["bump-revision=", "skip-hash-check"].iter().any(|it| option.starts_with(it));
+        let is_kept = |option: &&str| {
+            ["bump-revision=", "skip-hash-check"].iter().any(|start| option.starts_with(start))
+        };
         older.extend(self.request_text().split('@').filter(is_kept).flat_map(|option| ["@", option]));
         Err(Error::Config(format!(
             "the backup {extent}, and {own}. To keep those writes, remove the request from every member. {choice}, {}",

@@ -37,7 +37,7 @@ struct CheckReport {
 impl CheckReport {
     fn new(json: &Value, is_slow: bool) -> Self {
         let gaps =
-            json["unchecked"].as_array().into_iter().flatten().filter(|it| it["check"] == "certificates");
+            json["unchecked"].as_array().into_iter().flatten().filter(|gap| gap["check"] == "certificates");
         let members = gaps.filter_map(|gap| gap["members"].as_array()).flatten().filter_map(Value::as_str);
         Self { problems: Problem::list(json), unchecked: members.map(str::to_owned).collect(), is_slow }
     }
@@ -91,14 +91,17 @@ impl CheckResult {
                     continue;
                 }
             };
-            if !report.is_slow && report.covers(expected) && report.problems.iter().all(|it| it.is_in(&seen))
+            if !report.is_slow
+                && report.covers(expected)
+                && report.problems.iter().all(|problem| problem.is_in(&seen))
             {
                 return Ok(Self { problems: report.problems, gap: None });
             }
             unchecked.retain(|name| !report.covers(&[name]));
-            repeated.extend(report.problems.iter().filter(|it| it.is_in(&seen)).cloned());
-            problems.retain(|it| {
-                !it.is_in(&report.problems) && (it.is_in(&repeated) || !report.covers(&it.members()))
+            repeated.extend(report.problems.iter().filter(|problem| problem.is_in(&seen)).cloned());
+            problems.retain(|problem| {
+                !problem.is_in(&report.problems)
+                    && (problem.is_in(&repeated) || !report.covers(&problem.members()))
             });
             seen.extend(report.problems.iter().cloned());
             problems.extend(report.problems);

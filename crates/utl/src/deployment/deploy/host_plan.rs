@@ -131,7 +131,8 @@ impl<'a> HostPlan<'a> {
     pub(super) fn apply(&self) -> Outcome {
         let (host, name) = (self.host, self.host.name());
         let install_package = |is_upgrade: bool| {
-            let Some(package) = self.package.as_ref().filter(|it| it.from.is_some() == is_upgrade) else {
+            let Some(package) = self.package.as_ref().filter(|change| change.from.is_some() == is_upgrade)
+            else {
                 return Ok(());
             };
             report(format!("{name}: installing the package"));
@@ -276,7 +277,7 @@ fn is_public(name: &str, value: &str) -> bool {
     let names_secret = |text: &str| {
         ["PASSWORD", "USER", "SECRET", "TOKEN", "_KEY"]
             .iter()
-            .any(|it| text.to_ascii_uppercase().contains(it))
+            .any(|word| text.to_ascii_uppercase().contains(word))
     };
     let is_known = is_member_variable(name) || is_backup_variable(name);
     let is_path = value.starts_with('/') && !value.contains(char::is_whitespace);

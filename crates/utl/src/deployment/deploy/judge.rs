@@ -82,7 +82,8 @@ impl<'a> Judge<'a> {
             return Ok(());
         }
         let is_done = |name: &&str| {
-            self.is_selected(name) && !pending.iter().any(|it| it.has_changes() && it.host.name() == *name)
+            self.is_selected(name)
+                && !pending.iter().any(|other| other.has_changes() && other.host.name() == *name)
         };
         let suspicious = || self.current.iter().filter(|problem| may_cause(plan, problem));
         if suspicious().any(|problem| problem.culprits(&self.current).contains(&plan.host.name())) {

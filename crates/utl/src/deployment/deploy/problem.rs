@@ -211,8 +211,9 @@ mod tests {
                     members[*from].facts.handshake_errors.insert(*to, "alert".to_owned());
                 }
             });
-            let culprits =
-                std::collections::BTreeSet::from_iter(problems.iter().flat_map(|it| it.culprits(&problems)));
+            let culprits = std::collections::BTreeSet::from_iter(
+                problems.iter().flat_map(|problem| problem.culprits(&problems)),
+            );
             assert_eq!(String::from_iter(culprits), expected, "{failures:?}");
         }
     }

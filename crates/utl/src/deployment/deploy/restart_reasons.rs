@@ -52,7 +52,7 @@ impl ServiceTarget {
     /// How the process differs from these variables and from its files.
     pub(super) fn differences(&self, process: &Process) -> Vec<String> {
         let is_setting = |name: &&String| {
-            self.variables.contains_key(*name) || PREFIXES.iter().any(|it| name.starts_with(it))
+            self.variables.contains_key(*name) || PREFIXES.iter().any(|prefix| name.starts_with(prefix))
         };
         let variables = differing(&process.environment, &self.variables).filter(is_setting);
         let mut found: Vec<String> = variables
@@ -71,7 +71,7 @@ impl ServiceTarget {
             self.other_settings.split(['\r', '\n']).filter(|line| !line.trim_start().starts_with(['#', ';']));
         let mut words = assignments.flat_map(|line| line.split([' ', '"']));
         process.environment.is_empty()
-            || words.any(|word| word.split_once('=').is_some_and(|it| it.0 == name))
+            || words.any(|word| word.split_once('=').is_some_and(|pair| pair.0 == name))
     }
 }
 

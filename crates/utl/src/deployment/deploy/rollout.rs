@@ -109,7 +109,7 @@ impl Rollout<'_> {
                         !plan.has_changes(),
                         member.process.is_ready(),
                         !self.judge.is_culprit(plan),
-                        status.map(|it| it.is_leader),
+                        status.map(|status| status.is_leader),
                     )
                 });
                 let permitted = pending.first().map_or(Ok(Ok(())), |plan| self.permit(plan, &census, 0))?;

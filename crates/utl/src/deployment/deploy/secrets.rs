@@ -30,7 +30,8 @@ fn changes_password(plan: &HostPlan<'_>) -> bool {
     let named = plan.member.target.variables.get(PASSWORD_FILE);
     let is_new_path = named.is_some() && named != plan.member.installed.get(PASSWORD_FILE);
     !plan.is_first
-        && password_file(plan).is_some_and(|file| is_new_path || plan.files.iter().any(|it| it == file))
+        && password_file(plan)
+            .is_some_and(|file| is_new_path || plan.files.iter().any(|changed| changed == file))
 }
 
 /// Why root cannot log in with the password in a member's directory, and the step that sets that password.
@@ -81,7 +82,7 @@ pub(super) fn check_password(plans: &[HostPlan<'_>], census: &Census, directory:
 /// Asks for confirmation before the hosts lose a key, unless the backup is readable without it.
 pub(super) fn check_backup_keys(plans: &[HostPlan<'_>], parsed: &Parsed, directory: &str) -> Outcome {
     let mut checked = Vec::new();
-    for plan in plans.iter().filter(|plan| !plan.is_first && plan.files.iter().any(|it| it == KEY_FILE)) {
+    for plan in plans.iter().filter(|plan| !plan.is_first && plan.files.iter().any(|file| file == KEY_FILE)) {
         let (host, name) = (plan.host, plan.host.name());
         let kept = Keys::parse(host.member.text(KEY_FILE).as_bytes())
             .map_err(|error| Failure::error(format!("{directory}/{name}/{KEY_FILE}: {error}")))?

@@ -62,7 +62,7 @@ pub(super) fn check_rollout(hosts: &[ClusterHost], plans: &[HostPlan<'_>]) -> Ou
     let versions = |host: &ClusterHost, file: &str| {
         let is_copied = plans
             .iter()
-            .any(|plan| plan.host.name() == host.name() && plan.files.iter().any(|it| it == file));
+            .any(|plan| plan.host.name() == host.name() && plan.files.iter().any(|changed| changed == file));
         let installed = host.attempt(|host| host.read(&format!("{ETC}/{file}")))?.unwrap_or_default();
         Outcome::Ok([installed.clone(), if is_copied { host.member.text(file) } else { installed }])
     };
@@ -72,8 +72,9 @@ pub(super) fn check_rollout(hosts: &[ClusterHost], plans: &[HostPlan<'_>]) -> Ou
         for (other, certificates) in
             hosts.iter().zip(&certificates).filter(|(other, _)| other.name() != host.name())
         {
-            let is_always_trusted =
-                bundles.iter().all(|bundle| certificates.iter().all(|it| has_issuer(bundle, it)));
+            let is_always_trusted = bundles
+                .iter()
+                .all(|bundle| certificates.iter().all(|certificate| has_issuer(bundle, certificate)));
             if has_issuer(&bundles[0], &certificates[0]) && !is_always_trusted {
                 return Err(host.failure(&format!(
                     "its peer-ca.crt would lack the CA of the certificate of {}. {ROTATION}",

@@ -132,7 +132,7 @@ impl Census {
         attempt: usize,
     ) -> Outcome<Result<Value, String>> {
         let members = hosts.iter().zip(&self.members).filter(|(host, _)| host.is_reached());
-        let voters = members.filter(|(_, member)| member.serving().is_ok_and(|it| !it.is_learner));
+        let voters = members.filter(|(_, member)| member.serving().is_ok_and(|status| !status.is_learner));
         let report = voters.cycle().nth(attempt).map(|(host, member)| {
             // The member itself waits up to five seconds for its peers.
             host.attempt(|host| {
@@ -220,12 +220,15 @@ fn voters(
 ) -> Outcome<Option<(Vec<String>, BTreeSet<u64>)>> {
     let Ok(list) = query(host, client_url(&witness.process), "member list")? else { return Ok(None) };
     let (mut voters, mut serving_voters) = (Vec::new(), BTreeSet::new());
-    for voter in list["members"].as_array().into_iter().flatten().filter(|it| it["isLearner"] != true) {
+    for voter in list["members"].as_array().into_iter().flatten().filter(|member| member["isLearner"] != true)
+    {
         let (id, name) = (voter["ID"].as_u64().unwrap_or(0), voter["name"].as_str().unwrap_or_default());
         let is_reached = hosts.iter().any(|host| host.name() == name && host.is_reached());
         let is_serving = match (is_reached, voter["clientURLs"][0].as_str()) {
-            (false, Some(url)) => status(host, url)?.is_ok_and(|it| it.id == id && it.read_error.is_none()),
-            _ => members.iter().any(|member| member.serving().is_ok_and(|it| it.id == id)),
+            (false, Some(url)) => {
+                status(host, url)?.is_ok_and(|status| status.id == id && status.read_error.is_none())
+            }
+            _ => members.iter().any(|member| member.serving().is_ok_and(|status| status.id == id)),
         };
         voters.push(name.to_owned());
         serving_voters.extend(is_serving.then_some(id));

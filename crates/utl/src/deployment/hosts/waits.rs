@@ -73,7 +73,7 @@ impl Waits<'_> {
         others: &[&ClusterHost],
     ) -> Outcome<Result<MemberStatus, String>> {
         let hosts: Vec<&ClusterHost> =
-            others.iter().copied().filter(|it| it.name() != host.name()).chain([host]).collect();
+            others.iter().copied().filter(|other| other.name() != host.name()).chain([host]).collect();
         // Remember the last log lines, so that a restore that failed before this command does not end the wait.
         let last_line = |host: &&ClusterHost| MEMBER.last_line(host, &MEMBER.process(host)?);
         let earlier = hosts.iter().map(last_line).collect::<Outcome<Vec<_>>>()?;
@@ -172,7 +172,7 @@ impl Waits<'_> {
                 return Ok(Err("it has no quorum".to_owned()));
             };
             for (host, member) in hosts.iter().zip(&census.members) {
-                let is_required = required.iter().any(|it| it.name() == host.name());
+                let is_required = required.iter().any(|other| other.name() == host.name());
                 let problem = match member.serving() {
                     Ok(own) if own.cluster != status.cluster => "belongs to another cluster".to_owned(),
                     Ok(own) if own.leader != status.leader => "has another leader".to_owned(),

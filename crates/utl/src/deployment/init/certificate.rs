@@ -69,8 +69,9 @@ pub(crate) fn has_issuer(bundle: &str, chain: &str) -> bool {
         certificate.issuer() == authority.subject() && named.zip(own).is_none_or(|(named, own)| named == own)
     };
     let mut authorities = authorities.iter().filter_map(|der| decode(der).ok());
-    authorities
-        .any(|authority| chain.iter().filter_map(|der| decode(der).ok()).any(|it| is_issuer(&authority, &it)))
+    authorities.any(|authority| {
+        chain.iter().filter_map(|der| decode(der).ok()).any(|issued| is_issuer(&authority, &issued))
+    })
 }
 
 pub(super) fn decode(der: &[u8]) -> Result<X509Certificate<'_>, String> {

@@ -54,8 +54,9 @@ pub(crate) fn assignments(text: &str) -> Vec<Assignment<'_>> {
 
 /// The variables that a service gets from a file. An empty variable counts as missing.
 pub(crate) fn values(text: &str) -> BTreeMap<String, String> {
-    let read = assignments(text).into_iter().filter(|it| !it.text.starts_with("export"));
-    let mut values: BTreeMap<_, _> = read.map(|it| (it.name.to_owned(), it.value)).collect();
+    let read = assignments(text).into_iter().filter(|assignment| !assignment.text.starts_with("export"));
+    let mut values: BTreeMap<_, _> =
+        read.map(|assignment| (assignment.name.to_owned(), assignment.value)).collect();
     values.retain(|_, value| !value.is_empty());
     values
 }
@@ -63,7 +64,7 @@ pub(crate) fn values(text: &str) -> BTreeMap<String, String> {
 /// An empty variable has an empty checksum.
 pub(super) fn checksums(text: &str) -> Checksums {
     let of = |value: &str| if value.is_empty() { String::new() } else { checksum(value.as_bytes()) };
-    assignments(text).iter().map(|it| (it.name.to_owned(), of(&it.value))).collect()
+    assignments(text).iter().map(|assignment| (assignment.name.to_owned(), of(&assignment.value))).collect()
 }
 
 /// The checksum of a variable; empty if the variable is empty or missing.
@@ -92,7 +93,7 @@ pub(super) fn check(text: &str) -> Result<(), String> {
 /// Replaces the assignments of a variable by one, or by none. A new variable is appended with its introduction.
 pub(crate) fn set(text: &str, name: &str, introduction: &str, assignment: Option<&str>) -> String {
     let (mut result, mut rest) = (text.to_owned(), assignment.map(|line| format!("{line}\n")));
-    for earlier in assignments(text).into_iter().rev().filter(|it| it.name == name) {
+    for earlier in assignments(text).into_iter().rev().filter(|assignment| assignment.name == name) {
         result.replace_range(earlier.span, &rest.take().unwrap_or_default());
     }
     if let Some(line) = rest {
@@ -105,16 +106,17 @@ pub(crate) fn set(text: &str, name: &str, introduction: &str, assignment: Option
 /// Applies to `current` what has changed between the derived variables `old` and the derived text `new`.
 pub(super) fn merge(current: &str, old: &Checksums, new: &str) -> MergedFile {
     let (found, wanted, written) = (checksums(current), checksums(new), assignments(new));
-    let added = written.iter().map(|it| it.name);
+    let added = written.iter().map(|assignment| assignment.name);
     let removed = old.keys().map(String::as_str).filter(|name| !wanted.contains_key(*name));
     let mut merged = MergedFile { text: current.to_owned(), conflicts: Vec::new() };
     for name in added.chain(removed) {
-        let [found, old, wanted] = [&found, old, &wanted].map(|it| checksum_in(it, name));
+        let [found, old, wanted] = [&found, old, &wanted].map(|checksums| checksum_in(checksums, name));
         if old == wanted || found == wanted {
             continue;
         }
-        let last = written.iter().rfind(|it| it.name == name);
-        let text = set(&merged.text, name, last.map_or("", |it| it.introduction), last.map(|it| it.text));
+        let last = written.iter().rfind(|assignment| assignment.name == name);
+        let text =
+            set(&merged.text, name, last.map_or("", |last| last.introduction), last.map(|last| last.text));
         // An open quote at the end of the file swallows an appended line.
         if found == old && checksum_in(&checksums(&text), name) == wanted {
             merged.text = text;

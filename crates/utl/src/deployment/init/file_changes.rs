@@ -80,7 +80,7 @@ impl FileChanges {
             }
         }
         files.retain(|file| {
-            let is_partial = Path::new(file).extension().is_some_and(|it| it == "part");
+            let is_partial = Path::new(file).extension().is_some_and(|extension| extension == "part");
             !(file.starts_with('.') || file.ends_with('~') || is_partial)
                 && self.exists(&format!("{subdirectory}/{file}"))
         });

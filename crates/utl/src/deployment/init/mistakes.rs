@@ -48,7 +48,7 @@ impl Readers {
 pub(crate) fn is_member_variable(name: &str) -> bool {
     let parsed = || config::flags::settings_from(&[], &[(name.to_owned(), "1".to_owned())]);
     name.starts_with("ETCD_")
-        && !parsed().is_ok_and(|(_, notices)| notices.ignored().iter().any(|it| it == name))
+        && !parsed().is_ok_and(|(_, notices)| notices.ignored().iter().any(|ignored| ignored == name))
 }
 
 /// Whether the backup's unit or its command knows a variable.
@@ -94,7 +94,9 @@ impl DirectoryUpdate {
             self.report_mistake(file, &error, is_new)?;
         }
         let assignments = env_file::assignments(text);
-        assignments.iter().try_for_each(|it| self.check_assignment(file, Readers::Both, it, is_new))
+        assignments
+            .iter()
+            .try_for_each(|assignment| self.check_assignment(file, Readers::Both, assignment, is_new))
     }
 
     /// Fails for a new mistake. The hosts may depend on one that an earlier run has passed on, so that causes a warning.

@@ -70,7 +70,8 @@ impl ClusterPlan {
     pub(super) fn mentions(&self, member: &str, text: &str) -> bool {
         let address = self.members.get(member).map(HostAddress::to_string);
         let words = text.split(|letter: char| "/,=[]'\" ".contains(letter));
-        let mut stems = words.flat_map(|word| [word, word.rsplit_once([':', '.']).map_or(word, |it| it.0)]);
+        let mut stems =
+            words.flat_map(|word| [word, word.rsplit_once([':', '.']).map_or(word, |parts| parts.0)]);
         stems.any(|stem| stem == member || Some(stem) == address.as_deref())
     }
 

@@ -47,7 +47,8 @@ impl InitRequest {
             let first = word.split(|byte| *byte == b'/').next().unwrap_or_default();
             !word.is_empty() && !first.contains(&b'=')
         };
-        let Some((directory, members)) = parsed.positionals.split_first().filter(|(it, _)| is_directory(it))
+        let Some((directory, members)) =
+            parsed.positionals.split_first().filter(|(first, _)| is_directory(first))
         else {
             return Err("the first argument must be a directory, as in `init prod node1=10.0.0.1`".to_owned());
         };

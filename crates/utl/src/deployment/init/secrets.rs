@@ -13,7 +13,8 @@ use super::request::PLAN_FILE;
 /// Returns one warning for the files that are private now, and one for the others.
 pub(super) fn protect(directories: impl Iterator<Item = PathBuf>) -> Vec<String> {
     let is_secret = |path: &Path| {
-        path.extension().is_some_and(|extension| ["key", "env", "json"].iter().any(|it| extension == *it))
+        path.extension()
+            .is_some_and(|extension| ["key", "env", "json"].iter().any(|secret| extension == *secret))
             && !path.ends_with(PLAN_FILE)
             || path.ends_with("root-password")
     };
@@ -25,7 +26,7 @@ pub(super) fn protect(directories: impl Iterator<Item = PathBuf>) -> Vec<String>
             .symlink_metadata()
             .ok()
             .filter(fs::Metadata::is_file)
-            .map_or(0, |it| it.permissions().mode());
+            .map_or(0, |metadata| metadata.permissions().mode());
         if mode & 0o006 != 0 {
             match fs::set_permissions(&path, Permissions::from_mode(mode & 0o700)) {
                 Ok(()) => protected.extend([path]),

@@ -109,7 +109,8 @@ impl DirectoryUpdate {
         let common = if outdated.is_empty() { self.common_contents(CREDENTIALS, &known)? } else { None };
         if let Some(common) = common.filter(|common| checksum(common) != checksum(current.as_bytes())) {
             let is_blank = |text: &str| env_file::assignments(text).is_empty();
-            let modified = |name: &str| self.changes.path(name).metadata().and_then(|it| it.modified()).ok();
+            let modified =
+                |name: &str| self.changes.path(name).metadata().and_then(|metadata| metadata.modified()).ok();
             let copies = known.iter().map(|member| format!("{member}/{CREDENTIALS}"));
             let is_source_newer = copies.clone().all(|copy| modified(&copy) < modified(&source));
             let has_changed = self.before.files.get(CREDENTIALS) != Some(&checksum(current.as_bytes()));
@@ -198,7 +199,7 @@ impl DirectoryUpdate {
 }
 
 fn mode(file: &str) -> u32 {
-    if Path::new(file).extension().is_some_and(|it| it == "crt") { PUBLIC } else { PRIVATE }
+    if Path::new(file).extension().is_some_and(|extension| extension == "crt") { PUBLIC } else { PRIVATE }
 }
 
 /// Makes a member's copy of the credentials another name of root's file, where the file system can.

@@ -59,7 +59,9 @@ impl DirectoryUpdate {
         self.settings(file.source, file.defaults)?;
         let mut stored = self.changes.read_text(file.source)?.unwrap_or_default();
         env_file::check(&stored).map_err(|error| self.changes.invalid(file.source, error))?;
-        if let Some(own) = env_file::assignments(&stored).iter().find(|it| OWN_VARIABLES.contains(&it.name)) {
+        if let Some(own) =
+            env_file::assignments(&stored).iter().find(|assignment| OWN_VARIABLES.contains(&assignment.name))
+        {
             let error = format!("init sets {} for each member, so remove it here", own.name);
             return Err(self.changes.invalid(file.source, error));
         }
@@ -137,19 +139,23 @@ impl DirectoryUpdate {
     ) -> String {
         let (mut shared, current) = (stored.to_owned(), env_file::checksums(stored));
         let Some(first) = holders.first() else { return shared };
-        let (written, names) = (env_file::assignments(&first.text), holders.iter().map(|it| it.name));
+        let (written, names) = (env_file::assignments(&first.text), holders.iter().map(|holder| holder.name));
         let generated = env_file::checksums(&(file.generated)(&self.plan, first.name).unwrap_or_default());
         for variable in differences(&first.found, &first.given) {
             let edit = checksum_in(&first.found, variable);
-            let has_edit = |it: &Holder<'_>| {
-                checksum_in(&it.found, variable) == edit && checksum_in(&it.given, variable) != edit
+            let has_edit = |holder: &Holder<'_>| {
+                checksum_in(&holder.found, variable) == edit && checksum_in(&holder.given, variable) != edit
             };
-            let text = written.iter().rfind(|it| it.name == variable).map(|it| it.text);
+            let text = written
+                .iter()
+                .rfind(|assignment| assignment.name == variable)
+                .map(|assignment| assignment.text);
             // With a sole member, no comparison shows which edits concern only that member. The backup always runs
             // on a single host.
             let is_own = holders.len() == 1
                 && file.source == MEMBER_SETTINGS.source
-                && (variable.ends_with("_URLS") || text.is_some_and(|it| self.plan.mentions(first.name, it)));
+                && (variable.ends_with("_URLS")
+                    || text.is_some_and(|text| self.plan.mentions(first.name, text)));
             if holders.iter().all(has_edit)
                 && self.before.is_new_edit(names.clone(), variable, edit)
                 && current.get(variable) == base.get(variable)

@@ -83,8 +83,8 @@ impl DirectoryUpdate {
         }
         let stored = self.changes.read_text(MEMBER_SETTINGS.source)?;
         let start = stored.clone().unwrap_or_else(|| self.plan.cluster_defaults());
-        let assign = |text: String, it: &env_file::Assignment<'_>| {
-            env_file::set(&text, it.name, it.introduction, Some(it.text))
+        let assign = |text: String, assignment: &env_file::Assignment<'_>| {
+            env_file::set(&text, assignment.name, assignment.introduction, Some(assignment.text))
         };
         let settings = env_file::assignments(&added).iter().fold(start, assign);
         if stored.as_ref() != Some(&settings) {

@@ -105,7 +105,7 @@ impl DirectoryUpdate {
         };
         // The mark counts also while this workstation does not have the network mount.
         plan.is_marked = old.as_ref().is_some_and(|old| old.is_marked && old.backup == plan.backup)
-            || plan.backup_directory().is_some_and(|it| share::is_marked(it) || share::has_backup(it));
+            || plan.backup_directory().is_some_and(|path| share::is_marked(path) || share::has_backup(path));
         if let Some(old) = &old {
             plan.record_moves_since(old, &Vec::from_iter(holders.members.values().flatten()));
         }
@@ -165,7 +165,9 @@ impl DirectoryUpdate {
     /// The backup's directory, if it needs its mark. An empty one may be a bare mount point, unless it is new in this run.
     pub(super) fn unmarked_share(&self) -> Option<&Path> {
         let is_new = self.old.as_ref().is_none_or(|old| old.backup != self.plan.backup);
-        self.plan.backup_directory().filter(|it| !share::is_marked(it) && (is_new || share::has_backup(it)))
+        self.plan
+            .backup_directory()
+            .filter(|path| !share::is_marked(path) && (is_new || share::has_backup(path)))
     }
 
     pub(super) fn print_warnings(&self) {
@@ -465,7 +467,7 @@ fn open_authority(
         holders.members.keys().chain(holders.clients.keys()).map(|holder| format!("{holder}/{stem}.crt"));
     let trusted = copies.chain([name.clone()]).find(|copy| changes.exists(copy));
     if let (Some(trusted), Some(missing)) =
-        (trusted, [&key_name, &name].into_iter().find(|it| !changes.exists(it)))
+        (trusted, [&key_name, &name].into_iter().find(|file| !changes.exists(file)))
     {
         let error =
             format!("the file is missing, and a new CA would not match {}", changes.path(&trusted).display());

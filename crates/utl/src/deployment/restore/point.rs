@@ -59,7 +59,7 @@ impl Choice {
         }
         let values = [
             ("to-time", time.clone()),
-            ("to-revision", revision.map(|it| it.to_string())),
+            ("to-revision", revision.map(|revision| revision.to_string())),
             ("chain", chain.clone()),
         ];
         let flags = values
@@ -132,8 +132,10 @@ impl Choice {
                 )));
             }
         }
-        let live =
-            census.members.iter().filter_map(|member| member.status.as_ref().ok().map(|it| it.cluster));
+        let live = census
+            .members
+            .iter()
+            .filter_map(|member| member.status.as_ref().ok().map(|status| status.cluster));
         let mut numbers: Vec<u64> =
             live.chain(own_ends.iter().map(|end| end.cluster)).map(server::request_number).collect();
         for host in hosts {
@@ -229,7 +231,7 @@ fn gap(
         NewestData::Unreadable => "a member may have later writes, but its data cannot be read".to_owned(),
         NewestData::Known { revision, cluster } => {
             let saved =
-                if cluster.is_none_or(|it| it == point.cluster) { point.revision } else { EMPTY_REVISION };
+                if cluster.is_none_or(|id| id == point.cluster) { point.revision } else { EMPTY_REVISION };
             (revision > saved).then(|| format!("the members have later writes, up to revision {revision}"))?
         }
         NewestData::None => return None,

@@ -99,7 +99,8 @@ impl Site {
     }
 
     fn serving(&self) -> impl Iterator<Item = MemberData> {
-        let is_serving = |machine: &&Machine| machine.process.as_ref().is_some_and(|it| it.is_serving);
+        let is_serving =
+            |machine: &&Machine| machine.process.as_ref().is_some_and(|process| process.is_serving);
         self.machines.iter().filter(is_serving).filter_map(|machine| machine.data)
     }
 
@@ -277,8 +278,8 @@ fn a_lost_disk_rejoins_the_cluster_of_a_snapshot_with_the_request_in_place() {
 fn a_copied_request_changes_no_cluster_that_has_data() {
     sweep(&COPIED_REQUESTS, |before, after, _, _| {
         assert_eq!(moved(after).count(), 0, "{after:#?}");
-        let is_new =
-            before.backup == Some(&[]) && before.machines.iter().all(|it| it.volume == Volume::Empty);
+        let is_new = before.backup == Some(&[])
+            && before.machines.iter().all(|machine| machine.volume == Volume::Empty);
         assert!(is_new || after.writable() == without_request(before), "{after:#?}");
     });
 }

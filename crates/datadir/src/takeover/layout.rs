@@ -105,7 +105,9 @@ impl Layout {
         const MARKERS: [&str; 3] = ["snap", "FORMAT", "LOCK"];
         let member = self.member();
         let is_marker = |entry: io::Result<fs::DirEntry>| {
-            entry.is_ok_and(|it| it.path().is_file() && MARKERS.iter().any(|name| it.file_name() == *name))
+            entry.is_ok_and(|entry| {
+                entry.path().is_file() && MARKERS.iter().any(|name| entry.file_name() == *name)
+            })
         };
         if let Ok(lock) = File::open(member.join("LOCK"))
             && lock.try_lock().is_ok()
@@ -166,9 +168,9 @@ impl Layout {
         for part in ["member", "member/snap", "member/wal", "member/state", "member/log"] {
             let path = self.data_dir.join(part);
             // In an overlay, files and directories have different devices.
-            if fs::symlink_metadata(&path)
-                .is_ok_and(|it| it.is_symlink() || (it.is_dir() && it.dev() != device))
-            {
+            if fs::symlink_metadata(&path).is_ok_and(|metadata| {
+                metadata.is_symlink() || (metadata.is_dir() && metadata.dev() != device)
+            }) {
                 return refuse(format!(
                     "{} is a link or a mount point, so the data would leave its disk. Name that disk in --data-dir or \
                      --wal-dir instead",

@@ -174,8 +174,9 @@ impl Conversion {
     fn restore(&self, snapshot: &Path, data_dir: &Path) -> Result<()> {
         let Record { attempt, member_id, ref members, .. } = self.record;
         // Real names need not be unique. Each etcd publishes its name when it starts.
-        let entries =
-            members.iter().flat_map(|it| it.peer_urls.iter().map(|url| format!("{:x}={url}", it.id)));
+        let entries = members
+            .iter()
+            .flat_map(|member| member.peer_urls.iter().map(|url| format!("{:x}={url}", member.id)));
         let own = members
             .iter()
             .filter(|member| member.id == member_id)
@@ -187,8 +188,8 @@ impl Conversion {
             format!("--initial-cluster-token={attempt:016x}"),
         ];
         let tool = &self.restore_tool;
-        let output = etcd::run(tool, |it| {
-            it.args(["snapshot", "restore"]).arg(snapshot).arg("--data-dir").arg(data_dir).args(flags)
+        let output = etcd::run(tool, |command| {
+            command.args(["snapshot", "restore"]).arg(snapshot).arg("--data-dir").arg(data_dir).args(flags)
         });
         let output = output.map_err(Error::io(format!("run {}", tool.display())))?;
         if output.status.success() {

@@ -171,7 +171,7 @@ fn identify(found: Found, own: &Status, prepared: Option<&Record>) -> Option<Ans
     match (store, own.is_rollback) {
         // etcd knows no attempts, but the id of a restored cluster derives from its attempt.
         (Store::Etcd, true) => Some(Answer::New(
-            prepared.filter(|it| it.new_cluster_id == cluster_id).map_or(0, |it| it.attempt),
+            prepared.filter(|record| record.new_cluster_id == cluster_id).map_or(0, |record| record.attempt),
         )),
         _ if cluster_id != own.cluster_id => None,
         (Store::EtcdRs, false) => Some(Answer::New(attempt)),

@@ -275,7 +275,7 @@ impl Protocol {
             Answer::New(decided) if is_member && *decided == attempt => self.attempt.is_decided = true,
             Answer::New(decided) => {
                 if self.status.stage <= Stage::Serving
-                    && self.prepared.is_some_and(|it| it.attempt == *decided)
+                    && self.prepared.is_some_and(|prepared| prepared.attempt == *decided)
                 {
                     self.attempt = Attempt { is_decided: true, ..Attempt::default() };
                 }
@@ -354,7 +354,7 @@ impl Protocol {
             Ok(digest) => {
                 let attempt = self.status.attempt;
                 self.prepared =
-                    self.status.report.as_ref().map(|it| Prepared { attempt, log_end: it.log_end });
+                    self.status.report.as_ref().map(|report| Prepared { attempt, log_end: report.log_end });
                 self.attempt.digests.insert(self.status.id, digest.clone());
                 self.status.digest = Some(digest);
                 self.enter(Stage::Converted);
@@ -534,7 +534,7 @@ impl Protocol {
     }
 
     fn decide(&self, since: Duration, now: Duration) -> Option<Action> {
-        let count = |vote| self.attempt.votes.values().filter(|it| **it == vote).count();
+        let count = |vote| self.attempt.votes.values().filter(|cast| **cast == vote).count();
         let members = self.status.members.len();
         if self.attempt.is_decided || 2 * count(true) > members {
             return Some(Action::Finish);
@@ -545,7 +545,7 @@ impl Protocol {
 
     fn follow(&mut self) -> Option<Action> {
         let why = match (self.attempt.reports.get(&self.status.id), &self.attempt.failure) {
-            (Some(report), _) if self.prepared.is_some_and(|it| it.log_end == report.log_end) => {
+            (Some(report), _) if self.prepared.is_some_and(|prepared| prepared.log_end == report.log_end) => {
                 return Some(Action::Swap);
             }
             (Some(_), _) => {

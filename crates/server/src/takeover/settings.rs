@@ -88,7 +88,7 @@ mod tests {
     #[test]
     fn an_invalid_variable_selects_no_program() {
         let parse = |values: [&str; 3]| {
-            Settings::parse(values.map(str::to_owned)).map(|it| (it.delay, it.target.ok()))
+            Settings::parse(values.map(str::to_owned)).map(|settings| (settings.delay, settings.target.ok()))
         };
         assert_eq!(parse(["", "1s", "etcd"]), None);
         assert_eq!(parse(["/etcd", "", ""]), Some((DELAY, Some(Store::EtcdRs))));

@@ -297,10 +297,14 @@ impl Start {
         // With a later stage of this flag, etcd 3.5 does not start on keys in its v2 store.
         let has_v2_store = etcd.release.has_v2_store()
             && named_values("v2-deprecation").iter().all(|stage| stage == "not-yet");
-        let is_own = |it: &Record| (it.target, it.member_id, it.cluster_id) == (target, id, cluster_id);
+        let is_own = |record: &Record| {
+            (record.target, record.member_id, record.cluster_id) == (target, id, cluster_id)
+        };
         let record = layout.prepared().filter(is_own);
-        let prepared = record.as_ref().map(|it| Prepared { attempt: it.attempt, log_end: it.log_end });
-        let (is_rollback, finished) = (target == Store::Etcd, layout.finished().map_or(0, |it| it.attempt));
+        let prepared =
+            record.as_ref().map(|record| Prepared { attempt: record.attempt, log_end: record.log_end });
+        let (is_rollback, finished) =
+            (target == Store::Etcd, layout.finished().map_or(0, |record| record.attempt));
         let status = Status { id, cluster_id, is_rollback, finished, stage, ..Status::default() };
         let delay = match (is_rollback, members.len()) {
             (true, 1) => Duration::ZERO,

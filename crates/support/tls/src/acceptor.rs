@@ -266,7 +266,11 @@ fn load_configs(settings: &Settings, revocations: Option<Arc<Revocations>>) -> R
         .verifies_clients()
         .then(|| ClientVerifier::new(settings, &provider, revocations))
         .transpose()?;
-    let trusted = settings.trusted_ca_file.as_ref().and(verifier.as_ref()).map(|it| Arc::clone(&it.trusted));
+    let trusted = settings
+        .trusted_ca_file
+        .as_ref()
+        .and(verifier.as_ref())
+        .map(|verifier| Arc::clone(&verifier.trusted));
     let verifier: Arc<dyn ClientCertVerifier> = match verifier {
         Some(verifier) => Arc::new(verifier),
         None => WebPkiClientVerifier::no_client_auth(),

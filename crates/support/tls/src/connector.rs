@@ -173,7 +173,11 @@ fn load_config(
     config.resumption = Resumption::disabled();
     Ok(Loaded {
         config,
-        trusted: settings.trusted_ca_file.as_ref().and(verifier.as_ref()).map(|it| Arc::clone(&it.trusted)),
+        trusted: settings
+            .trusted_ca_file
+            .as_ref()
+            .and(verifier.as_ref())
+            .map(|verifier| Arc::clone(&verifier.trusted)),
         verifier,
         validities: Validity::of_files(settings.client_cert_file.as_deref(), None),
     })

@@ -99,8 +99,9 @@ impl OpenConnections {
             let list = self.revocations.as_ref().map(|revocations| revocations.current());
             let connections = std::mem::take(&mut self.watched().connections);
             let mut kept = Vec::with_capacity(connections.len());
-            for mut connection in connections.into_iter().filter(|it| !it.end.is_closed()) {
-                if let Some(error) = list.as_ref().and_then(|it| revocation::refusal(it, &connection.serials))
+            for mut connection in connections.into_iter().filter(|connection| !connection.end.is_closed()) {
+                if let Some(error) =
+                    list.as_ref().and_then(|list| revocation::refusal(list, &connection.serials))
                 {
                     tracing::warn!(error, "closing the connection of a revoked certificate");
                     drop(connection.end.send(error));

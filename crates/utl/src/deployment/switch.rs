@@ -103,7 +103,7 @@ struct Switch<'a> {
 async fn run(invocation: Invocation, target: Store) -> Outcome {
     let parsed = &invocation.parsed;
     let words: Vec<String> =
-        parsed.positionals.iter().map(|it| String::from_utf8_lossy(it).into_owned()).collect();
+        parsed.positionals.iter().map(|word| String::from_utf8_lossy(word).into_owned()).collect();
     if let (Some(unit::REFRESH_STEP), [name]) = (parsed.get("step"), &words[..]) {
         return Unit::read(name)
             .ok_or_else(|| Failure::error(format!("systemd has no unit {name}")))?
@@ -121,8 +121,9 @@ async fn run(invocation: Invocation, target: Store) -> Outcome {
 }
 
 fn connect(mut addresses: Vec<String>) -> Outcome<Vec<Host>> {
-    if let Some(word) =
-        addresses.iter().find(|it| it.is_empty() || it.starts_with('-') || it.contains([',', '/', '=']))
+    if let Some(word) = addresses
+        .iter()
+        .find(|address| address.is_empty() || address.starts_with('-') || address.contains([',', '/', '=']))
     {
         return Err(Failure::bad_args(format!(
             "{word:?} is no host; give each host as an argument of its own"
@@ -259,7 +260,11 @@ impl Switch<'_> {
             });
             state.report.findings.iter().for_each(|finding| report(finding.lines()));
         }
-        if states.iter().flat_map(|it| &it.report.findings).any(|it| it.severity <= Severity::Manual) {
+        if states
+            .iter()
+            .flat_map(|state| &state.report.findings)
+            .any(|finding| finding.severity <= Severity::Manual)
+        {
             let failure = Failure::error("this command cannot switch these members, so nothing was changed");
             // The etcd of a new host finds no peer, so it never serves.
             let may_be_new =
@@ -331,7 +336,7 @@ impl Switch<'_> {
             }
             held_since = held_since
                 .or(Some(Instant::now()))
-                .filter(|_| states.iter().any(|it| it.is_held_back && !self.is_done(it)));
+                .filter(|_| states.iter().any(|state| state.is_held_back && !self.is_done(state)));
             let is_held_back = held_since.is_some_and(|since| since.elapsed() >= OBSTACLE_AGE);
             Ok(if is_held_back { Ok(false) } else { Err(String::new()) })
         })?;

@@ -20,8 +20,8 @@ pub(super) fn expect_one_cluster(hosts: &[MemberHost<'_>], states: &[UnitState],
     let mut missing: Vec<&MemberRecord> = listed.iter().collect();
     for (member, state) in running() {
         // A restore changes the IDs, and separate clusters with equal flags have equal ones.
-        let is_own = |it: &MemberRecord| it.peer_urls == state.report.member.own.peer_urls;
-        let Some(index) = missing.iter().position(|it| is_own(it)) else {
+        let is_own = |record: &MemberRecord| record.peer_urls == state.report.member.own.peer_urls;
+        let Some(index) = missing.iter().position(|record| is_own(record)) else {
             return Err(member.host.failure(&match listed.iter().any(is_own) {
                 true => {
                     "another host runs a member with the same URLs; switch one cluster at a time".to_owned()

@@ -46,10 +46,9 @@ pub(super) fn examine(unit: &Unit, process: Option<&MemberProcess>, data_dir: &P
             if now.is_exact { (Problem, "") } else { (Advice, ", unless the unit passes another directory") };
         report.add(severity, "data", format!("{} has no data{doubt}", data_dir.display()), action);
     }
-    if [&now, &next]
-        .iter()
-        .any(|it| it.setting("force-new-cluster").is_some_and(|it| !["false", "0"].contains(&it)))
-    {
+    if [&now, &next].iter().any(|command| {
+        command.setting("force-new-cluster").is_some_and(|value| !["false", "0"].contains(&value))
+    }) {
         report.add(
             Problem,
             "flags",
@@ -106,7 +105,7 @@ fn warn_of_losses(etcd: &Etcd, command: &UnitCommand, data_dir: &Path, report: &
     // A negative quota is no limit.
     let quota = command.setting("quota-backend-bytes").map_or(Some(0), |quota| quota.parse().ok());
     if let Some(quota) =
-        quota.map(|it| if it == 0 { DEFAULT_QUOTA_BYTES } else { it }).filter(|it| bytes > *it)
+        quota.map(|quota| if quota == 0 { DEFAULT_QUOTA_BYTES } else { quota }).filter(|quota| bytes > *quota)
     {
         let text = format!(
             "etcd may need {}, and the members do not roll back above its quota of {}",

@@ -70,8 +70,12 @@ impl UnitState {
             (None, true) => "converts its data".to_owned(),
             (None, false) => "does not serve".to_owned(),
         };
-        let findings =
-            self.report.findings.iter().filter(|it| it.severity == Problem).map(check::Finding::lines);
+        let findings = self
+            .report
+            .findings
+            .iter()
+            .filter(|finding| finding.severity == Problem)
+            .map(check::Finding::lines);
         let details = self.log.iter().map(|line| format!("  {line}")).chain(findings);
         let text = details.fold(format!("{subject} {doing}"), |text, line| format!("{text}\n{line}"));
         ctl::go::printable_lines(ctl::secrets::redact(&text).as_bytes())
@@ -79,7 +83,7 @@ impl UnitState {
 }
 
 pub(super) async fn run(step: &str, unit: Option<&str>, target: Store, parsed: &Parsed) -> Outcome {
-    let step = Step::ALL.into_iter().find(|it| it.name() == step);
+    let step = Step::ALL.into_iter().find(|known| known.name() == step);
     let (step, name) = match (step, unit) {
         (Some(Step::Find), None) => return say(find(target == Store::Etcd && !parsed.on("dry-run"))?),
         (Some(step), Some(name)) if step != Step::Find => (step, name),
@@ -163,7 +167,7 @@ fn find(may_reload: bool) -> Outcome<String> {
 /// With a target, the findings say what keeps this host from switching to it.
 async fn state(unit: &Unit, target: Option<Store>, parsed: &Parsed) -> Outcome<UnitState> {
     let (command, main, process) = (unit.command(), unit.main_process(), unit.member_process());
-    let has_our_binary = command.is_etcd_rs() || main.is_some_and(|it| it.is_ours);
+    let has_our_binary = command.is_etcd_rs() || main.is_some_and(|main| main.is_ours);
     let mut report = match &process {
         Some(process) => match Box::pin(check::examine(process, parsed, target == Some(Store::EtcdRs))).await
         {
@@ -196,12 +200,13 @@ async fn state(unit: &Unit, target: Option<Store>, parsed: &Parsed) -> Outcome<U
     let last = log.last().map_or("", String::as_str);
     // An interrupted conversion leaves its directory, which only the next parent deletes.
     let is_parent =
-        main.is_some_and(|it| it.is_ours && (it.rolls_back || process.is_none())) && !report.is_healthy;
+        main.is_some_and(|main| main.is_ours && (main.rolls_back || process.is_none())) && !report.is_healthy;
     Ok(UnitState {
         report,
         has_ended: main.is_none() && unit.property("Job").is_empty(),
         has_our_binary,
-        rolls_back: command.takeover_target() == Some(Store::Etcd) || main.is_some_and(|it| it.rolls_back),
+        rolls_back: command.takeover_target() == Some(Store::Etcd)
+            || main.is_some_and(|main| main.rolls_back),
         has_etcd_data,
         is_converting: is_parent && Layout { data_dir, wal_dir: None }.has_unswapped_work(),
         is_held_back: last.contains(server::takeover::HELD_BACK),

@@ -83,7 +83,7 @@ impl Unit {
     fn runs(&self, process: &MemberProcess) -> bool {
         let main = self.property("MainPID");
         process.pid.to_string() == main
-            || (process.status("PPid") == [main] && self.main_process().is_some_and(|it| it.is_ours))
+            || (process.status("PPid") == [main] && self.main_process().is_some_and(|main| main.is_ours))
     }
 
     pub(super) fn member_process(&self) -> Option<MemberProcess> {
@@ -93,13 +93,15 @@ impl Unit {
     pub(super) fn main_process(&self) -> Option<MainProcess> {
         let dir = PathBuf::from(format!(
             "/proc/{}",
-            self.property("MainPID").parse::<u32>().ok().filter(|it| *it > 0)?
+            self.property("MainPID").parse::<u32>().ok().filter(|pid| *pid > 0)?
         ));
         let binary = fs::read_link(dir.join("exe")).unwrap_or_default();
         let variables = fs::read(dir.join("environ")).unwrap_or_default();
         Some(MainProcess {
             is_ours: binary.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"etcd-rs")),
-            rolls_back: variables.split(|byte| *byte == 0).any(|it| it == b"ETCD_TAKEOVER_TO=etcd"),
+            rolls_back: variables
+                .split(|byte| *byte == 0)
+                .any(|variable| variable == b"ETCD_TAKEOVER_TO=etcd"),
         })
     }
 
@@ -113,7 +115,9 @@ impl Unit {
     /// Why the next start would not get the data directory of the running member.
     pub(super) fn other_data_dir(&self, process: &MemberProcess) -> Option<String> {
         let (command, running) = (self.command(), process.data_dir());
-        let file = |path: &Path| fs::metadata(process.in_root(path)).map(|it| (it.dev(), it.ino())).ok();
+        let file = |path: &Path| {
+            fs::metadata(process.in_root(path)).map(|metadata| (metadata.dev(), metadata.ino())).ok()
+        };
         (command.is_exact && file(&command.data_dir()) != file(running)).then(|| {
             format!(
                 "the member runs on {}, but its next start gets {}",
@@ -191,7 +195,7 @@ impl Unit {
         let [copy, own] =
             [UnitText::parse(ours), self.text.clone().without(DROP_IN)].map(|text| self.command_with(&text));
         let (line, old_seal) = (own.line.replacen(&own.binary, &copy.binary, 1), seal(&copy.line));
-        if line == copy.line || ours.lines().all(|it| it != old_seal) {
+        if line == copy.line || ours.lines().all(|own_line| own_line != old_seal) {
             return Ok(None);
         }
         let [old, new] = [&copy.line, &line].map(|line| format!("\nExecStart={line}"));
@@ -278,8 +282,9 @@ impl Unit {
 
     pub(super) fn write(&self, drop_in: &str, text: &str) -> Outcome {
         // The flags may have a secret, which the operator has protected in the file that has them now.
-        let [now, own] = [self.command(), self.etcd_command()]
-            .map(|command| fs::metadata(command.file).map_or(0o644, |it| it.permissions().mode() & 0o666));
+        let [now, own] = [self.command(), self.etcd_command()].map(|command| {
+            fs::metadata(command.file).map_or(0o644, |metadata| metadata.permissions().mode() & 0o666)
+        });
         write_file(&self.path(drop_in), text, now & own)
     }
 

@@ -86,7 +86,7 @@ impl UnitCommand {
         let (binary, args): (_, Vec<_>) = (words.next().unwrap_or_default(), words.collect());
 
         let working_directory =
-            Path::new("/").join(directories.last().map_or("", |it| it.trim_start_matches('-')));
+            Path::new("/").join(directories.last().map_or("", |directory| directory.trim_start_matches('-')));
         is_exact &= working_directory != Path::new("/~")
             && !args.iter().any(|arg| arg.contains(UNKNOWN))
             && text.values("UnsetEnvironment").is_empty();
@@ -136,7 +136,7 @@ impl UnitCommand {
         let flags: BTreeSet<_> = running.keys().chain(next.keys()).filter(matters).collect();
         flags
             .into_iter()
-            .filter(|it| running.get(*it) != next.get(*it))
+            .filter(|name| running.get(*name) != next.get(*name))
             .map(|flag| format!("--{flag}"))
             .collect()
     }
@@ -163,12 +163,13 @@ impl UnitCommand {
 fn is_binary(word: &str) -> bool {
     let name = word.rsplit('/').next().unwrap_or_default();
     let is_executable = || {
-        let (path, mut start) = (Path::new(word).canonicalize().ok().filter(|it| it.is_file())?, [0; 4]);
+        let (path, mut start) = (Path::new(word).canonicalize().ok().filter(|path| path.is_file())?, [0; 4]);
         std::fs::File::open(&path).and_then(|mut file| file.read_exact(&mut start)).ok()?;
         Some(path.file_name()?.to_str()?.starts_with("etcd") && start == *b"\x7fELF")
     };
-    let version =
-        name.strip_prefix("etcd").map(|rest| rest.trim_start_matches(|it| "-v.0123456789".contains(it)));
+    let version = name
+        .strip_prefix("etcd")
+        .map(|rest| rest.trim_start_matches(|letter| "-v.0123456789".contains(letter)));
     match word.starts_with('/').then(is_executable).flatten() {
         Some(is_executable) => is_executable,
         None => {
@@ -218,7 +219,7 @@ pub(super) fn split(line: &str) -> Vec<String> {
         match letter {
             '\\' => {
                 word.get_or_insert_default()
-                    .extend(letters.next().map(|it| if it == 's' { ' ' } else { it }));
+                    .extend(letters.next().map(|escaped| if escaped == 's' { ' ' } else { escaped }));
             }
             '"' | '\'' if quote.is_none_or(|open| open == letter) => {
                 quote = quote.xor(Some(letter));

@@ -171,7 +171,7 @@ impl World {
         let places: Vec<_> = self
             .nodes
             .iter()
-            .map(|it| (it.place, it.parent.as_ref().map(|it| it.wait(self.now()))))
+            .map(|node| (node.place, node.parent.as_ref().map(|parent| parent.wait(self.now()))))
             .collect();
         // A planted bug must break safety, unless it only hinders progress.
         let is_excused = self.paths.contains("recalled")
@@ -392,10 +392,10 @@ impl World {
             Some(Action::Stop) => {
                 let log_end = match (self.bug, &node.new) {
                     (Some(Bug::AnySource), _) => (0, 0),
-                    (Some(Bug::FollowsBlindly), Some((it, _)))
+                    (Some(Bug::FollowsBlindly), Some((stored, _)))
                         if parent.status().stage == Stage::Following =>
                     {
-                        it.log_end
+                        stored.log_end
                     }
                     _ => node.old.end(),
                 };
@@ -410,7 +410,7 @@ impl World {
     fn convert(&mut self, number: usize, plan: Plan) {
         let own = self.nodes[number].parent.as_ref().unwrap().status().clone();
         let source = &self.nodes[usize::try_from(plan.source).unwrap() - 1];
-        let is_offered = source.parent.as_ref().is_some_and(|it| it.status().is_in(own.attempt));
+        let is_offered = source.parent.as_ref().is_some_and(|parent| parent.status().is_in(own.attempt));
         let (log, node) = (source.old.log.clone(), &mut self.nodes[number]);
         if !is_offered {
             node.work = Some(Action::Convert(plan));

@@ -143,7 +143,7 @@ async fn read_members(config: &Config, peer: &Settings, metrics: &MemberMetrics,
             members.sort_by_key(|member| member.id);
             let own = members.iter().find(|member| Some(member.id) == metrics.scrape.member_id());
             report.member.own =
-                own.or(members.iter().find(|it| it.name == config.name)).cloned().unwrap_or_default();
+                own.or(members.iter().find(|member| member.name == config.name)).cloned().unwrap_or_default();
             report.member.members = members;
         }
         Err(error) => {

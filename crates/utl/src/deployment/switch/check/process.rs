@@ -32,7 +32,8 @@ impl MemberProcess {
             found.retain(|process| !process.is_etcd_rs());
         }
         if found.len() > 1 {
-            let directories: Vec<String> = found.iter().map(|it| format!("{:?}", it.data_dir())).collect();
+            let directories: Vec<String> =
+                found.iter().map(|process| format!("{:?}", process.data_dir())).collect();
             let text = format!(
                 "several members run here; name one of their data directories: {}",
                 directories.join(", ")

@@ -63,5 +63,5 @@ fn host_memory() -> Option<u64> {
     let text = fs::read_to_string("/proc/meminfo").ok()?;
     text.lines()
         .find_map(|line| line.strip_prefix("MemTotal:")?.trim().strip_suffix(" kB")?.parse::<u64>().ok())
-        .map(|it| it << 10)
+        .map(|kibibytes| kibibytes << 10)
 }

@@ -45,10 +45,11 @@ pub(super) fn examine(process: &MemberProcess, report: &mut Report) -> Option<Un
     if let Err(obstacle) = Etcd::examine(&etcd.path()).and_then(|etcd| etcd.restore_tool()) {
         report.add(Problem, "rollback", obstacle, "Debian has that tool in the package etcd-client.");
     }
-    let dependents =
-        ["RequiredBy", "ConsistsOf", "BoundBy"].iter().flat_map(|it| unit.property(it).split_whitespace());
+    let dependents = ["RequiredBy", "ConsistsOf", "BoundBy"]
+        .iter()
+        .flat_map(|relation| unit.property(relation).split_whitespace());
     let running: Vec<&str> = dependents
-        .filter(|it| it.ends_with(".service") && systemctl(&["is-active", "--", it]).is_ok())
+        .filter(|name| name.ends_with(".service") && systemctl(&["is-active", "--", name]).is_ok())
         .collect();
     if !running.is_empty() {
         let action = "They keep running, but cannot reach this member during its restart and the pause.";

@@ -1,4 +1,4 @@
-//! The files of a takeover, in which all members replace etcd's data by that of etcd-rs, or the reverse in a rollback.
+//! The files of a takeover, in which all members replace etcd's data by etcd-rs's data, or the reverse in a rollback.
 //!
 //! A [`Layout`] moves the directories. [`LockedEtcd`] and [`LockedEtcdRs`] read the data that is replaced. The server has the
 //! protocol between the members.

@@ -105,7 +105,8 @@ impl LockedEtcd {
     }
 
     /// Creates `member` in `data_dir` from this member's database and the source's entries, with the old ids. Returns
-    /// hashes of the state by name, and the facts that the caller must check. `incarnation` is that of a [`Founder`].
+    /// hashes of the state by name, and the facts that the caller must check. `incarnation` has the same meaning as
+    /// in [`Founder`].
     ///
     /// # Errors
     /// A file is damaged, the source lacks an entry or changes the members, the result of an entry depends on the

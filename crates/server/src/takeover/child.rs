@@ -60,7 +60,8 @@ impl Child {
         if self.is_running() {
             return Ok(());
         }
-        // Start scripts look for the one process whose command begins with `etcd`, so that of the child is a full path.
+        // Start scripts look for the one process whose command begins with `etcd`, so the child's command is a full
+        // path.
         let (path, name) = match &self.binary {
             Binary::Etcd(path) => (path.clone(), path.clone()),
             Binary::Own => {
@@ -132,7 +133,7 @@ impl Child {
         };
         // Process 1 cannot be ended by its own signal. etcd then reports a requested stop as a success.
         if std::process::id() != 1 {
-            // A core file of this process would replace that of the child.
+            // A core file of this process would replace the child's core file.
             setrlimit(Resource::Core, Rlimit { current: Some(0), maximum: Some(0) }).ok();
             drop(signal_hook::low_level::emulate_default_handler(signal));
         } else if self.is_ending {

@@ -107,7 +107,7 @@ impl Etcd {
     }
 
     /// etcd parses its flags before it prints its version. It does not parse its variables and its file by then.
-    /// So `values` returns those of a flag, wherever they are set.
+    /// So `values` returns the values of a flag, wherever they are set.
     ///
     /// # Errors
     /// The name of what etcd rejects.

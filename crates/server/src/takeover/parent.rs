@@ -50,7 +50,7 @@ pub(super) struct Setup {
     pub(super) config: Config,
     pub(super) security: Security,
     pub(super) layout: Layout,
-    /// The program that does not use the old data.
+    /// The program that serves after the attempt: etcd-rs in a takeover, and etcd in a rollback.
     pub(super) target: Store,
     pub(super) members: Vec<MemberRecord>,
     /// The record of this member's conversion.
@@ -78,7 +78,7 @@ impl Setup {
 /// Why no takeover begins: an obstacle of this member, and what it waits for.
 type Reason = (Option<String>, Option<Wait>);
 
-/// The result of work on another thread.
+/// The result of a job on another thread.
 enum Done {
     Read(Result<(OldData, Lock)>),
     Converted(Result<Converted>),
@@ -94,7 +94,7 @@ pub(super) struct Parent {
     record: watch::Sender<Option<Record>>,
     events: mpsc::Receiver<Event>,
     pollers: JoinSet<()>,
-    /// At most one piece of work. It may belong to an abandoned attempt.
+    /// At most one job. It may belong to an abandoned attempt.
     work: JoinSet<Done>,
     work_dir: PathBuf,
     old_data: Option<OldData>,
@@ -312,7 +312,7 @@ impl Parent {
         }
     }
 
-    /// The old image may follow, so this is the last chance to remove the data of etcd-rs.
+    /// The operator may deploy etcd's image next, so this is the last chance to remove the data of etcd-rs.
     fn complete_rollback(&mut self) {
         self.is_rollback_complete = true;
         // Otherwise the replacement of all machines would begin a second takeover.
@@ -404,7 +404,8 @@ impl Parent {
     }
 
     async fn serve(&mut self) -> Result<()> {
-        // Reading holds the lock itself. A conversion has handed it over, and ends in the background.
+        // A job that reads the old data holds its lock, so wait for that job. A conversion has handed the lock
+        // over, and ends in the background.
         if self.lock.is_none() && !self.child.is_running() {
             drop(self.work.join_next().await);
         }

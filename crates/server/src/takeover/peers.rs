@@ -85,7 +85,8 @@ impl Peers {
         mut shared: Shared,
         prepared: watch::Receiver<Option<Record>>,
     ) {
-        // The answer of the program that has responded to all recent polls. To ask again takes two more calls.
+        // The answer of the program that has responded to all recent polls. It is cached, because identifying the
+        // program takes two more calls.
         let mut known = None;
         let (mut stage, mut polls) = (Stage::Greeting, 0_u32);
         loop {

@@ -37,7 +37,7 @@ const IDLE: Duration = Duration::from_secs(10);
 /// What the parent hears of the other members.
 #[derive(Debug)]
 pub(super) enum Event {
-    /// A request that has no status, such as one of etcd.
+    /// A request that has no status, such as a raft message from etcd.
     Touched,
     Told(Box<Status>),
     Answered {
@@ -110,7 +110,7 @@ async fn answer(shared: Shared, request: Request<Incoming>) -> Response<Full<Byt
     };
     let mut response = Response::new(Full::new(body));
     *response.status_mut() = status;
-    // It tells a member without data that etcd-rs has not bootstrapped a cluster here.
+    // This header tells a member without data that etcd-rs has not bootstrapped a cluster here.
     response.headers_mut().insert(TAKEOVER, 0.into());
     response
 }

@@ -26,9 +26,10 @@
 //! # Progress
 //!
 //! Before its swap, a member gives up when another one is silent, and runs its child again. After its swap, it waits until a
-//! majority has voted for the attempt, or so many against it that no majority is left. One of both happens once all members
-//! answer. A member that has voted against a successful attempt follows it: no old leader was elected without a majority, so
-//! its log is unchanged. So it keeps its conversion until all members run the old program again, and no new data is left to follow.
+//! majority has voted for the attempt, or so many against it that no majority is left. One of the two happens once
+//! all members answer. A member that has voted against a successful attempt follows it: no old leader was elected
+//! without a majority, so its log is unchanged. So it keeps its conversion until all members run the old program
+//! again, and no new data is left to follow.
 
 #[cfg(test)]
 mod tests;
@@ -82,16 +83,18 @@ pub(super) enum Action {
 pub(super) struct Plan {
     /// The member with the most up-to-date log.
     pub(super) source: u64,
+    /// The term and the index of the last entry in the source's log.
     pub(super) log_end: (u64, u64),
     /// The highest term of all members.
     pub(super) term: u64,
-    /// The lowest base of all members.
+    /// The lowest [`Report::base`] of all members. The source must provide the entries after it.
     pub(super) base: u64,
 }
 
 /// A durable conversion.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Prepared {
+    /// The attempt that has created the conversion.
     pub(super) attempt: u64,
     /// The end of this member's old log, as it was reported.
     pub(super) log_end: (u64, u64),
@@ -121,22 +124,28 @@ struct Attempt {
     heard: BTreeMap<u64, Duration>,
     /// The furthest stage that another member has responded with.
     furthest: Stage,
+    /// The report of each stopped member. The conversion begins only when all members have reported.
     reports: BTreeMap<u64, Report>,
+    /// The digest of each member's conversion. A member swaps only when all digests are equal.
     digests: BTreeMap<u64, Digest>,
     /// Whether each member has voted for the attempt.
     votes: BTreeMap<u64, bool>,
+    /// Whether this member has seen the new program run on the data of this attempt, which proves the decision.
     is_decided: bool,
+    /// Why the attempt cannot succeed, once this member knows a reason.
     failure: Option<String>,
 }
 
 #[derive(Debug)]
 pub(super) struct Protocol {
+    /// What this member tells the others.
     status: Status,
     /// The longest time for one stage of an attempt.
     pub(super) stage_max: Duration,
     pub(super) names: Names,
     /// The members, if they are all started voters.
     members: Option<BTreeSet<u64>>,
+    /// This member's durable conversion. It outlasts a failed attempt, because the others may have decided for it.
     prepared: Option<Prepared>,
     /// The members that have run the old program since this member's last attempt.
     returned: BTreeSet<u64>,
@@ -144,7 +153,9 @@ pub(super) struct Protocol {
     is_recalled: bool,
     /// When the stage has begun. That is after its action, so the time of the action does not count.
     since: Option<Duration>,
+    /// When the first request reached the peer port. The greeting lasts from then on.
     first_request: Option<Duration>,
+    /// Since when all members have been ready.
     ready_since: Option<Duration>,
     /// When each member has last answered outside a greeting and an attempt.
     answered: BTreeMap<u64, Duration>,
@@ -154,8 +165,9 @@ pub(super) struct Protocol {
     met: BTreeMap<u64, Duration>,
     /// The delay that each member has last sent.
     delays: BTreeMap<u64, Duration>,
+    /// How many more roll calls this process may begin.
     calls_left: u32,
-    /// A member takes part in each attempt only once.
+    /// The attempts that this member has joined. It takes part in each attempt only once.
     joined: BTreeSet<u64>,
     attempt: Attempt,
 }
@@ -269,7 +281,8 @@ impl Protocol {
         self.contacts.insert(id, now);
         let attempt = self.status.attempt;
         let is_member = self.status.is_in(attempt) && self.status.members.contains(&id);
-        // Only after a swap is it certain that all members have stopped, so that the old program has started again.
+        // After this member's swap, all members have stopped for the attempt. Only then does a response of the old
+        // program prove that it has started again.
         let is_after_swap = is_member && asked.attempt == attempt && asked.stage == Stage::Swapped;
         match answer {
             Answer::New(decided) if is_member && *decided == attempt => self.attempt.is_decided = true,
@@ -503,7 +516,7 @@ impl Protocol {
     fn advance(&mut self, since: Duration, now: Duration) -> Result<Option<Action>, String> {
         let (stage, count) = (self.status.stage, self.status.members.len());
         let attempt = &self.attempt;
-        // Another member swaps only with the equal digests of all.
+        // Another member swaps only after it has seen equal digests from all members.
         if stage == Stage::Converted && (attempt.is_decided || attempt.furthest == Stage::Swapped) {
             return Ok(Some(Action::Swap));
         }

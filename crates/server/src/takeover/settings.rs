@@ -6,7 +6,7 @@ use std::time::Duration;
 use config::flags::{TAKEOVER_VARIABLES, bare, file_values, go_duration, variable_name};
 use datadir::takeover::Store;
 
-/// It outlasts the time in which an upgrade tool puts the old image back.
+/// The default delay. It outlasts the time in which an upgrade tool puts the old image back.
 const DELAY: Duration = Duration::from_secs(10 * 60);
 
 #[derive(Clone, Debug)]

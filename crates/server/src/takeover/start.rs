@@ -364,7 +364,7 @@ fn new_child(etcd: &Etcd) -> Result<Child, String> {
     Child::new(Binary::Etcd(etcd.path.clone()), etcd.survives_kill()).map_err(|error| error.to_string())
 }
 
-/// The log and the signals of this process are those of a parent, so the member needs a new start.
+/// This process has set up its log and its signal handlers as a parent, so the member needs a new start.
 fn as_ordinary_member() -> ExitCode {
     child::restart(&TAKEOVER_VARIABLES)
 }

@@ -24,6 +24,7 @@ pub(super) enum Stage {
     Stopping,
     /// The member holds the lock of its old data, and has reported its log.
     Stopped,
+    /// The member creates the new data from the most up-to-date log.
     Converting,
     /// The new data is durable.
     Converted,
@@ -49,10 +50,13 @@ pub(super) struct Report {
 /// Hashes of the new data, by the names of its parts.
 pub(super) type Digest = BTreeMap<String, u64>;
 
+/// The state of one member, as it sends it to the others.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Status {
+    /// The sender's member id in the old cluster.
     pub(super) id: u64,
+    /// The id of the old cluster.
     pub(super) cluster_id: u64,
     /// Whether the old data belongs to etcd-rs.
     pub(super) is_rollback: bool,
@@ -62,6 +66,7 @@ pub(super) struct Status {
     pub(super) ready: BTreeSet<u64>,
     /// The member's own delay. Members of 0.2.0 send none, and wait only for their own.
     pub(super) delay: Option<Duration>,
+    /// The sender's stage. Within an attempt, the stage only advances until the member gives up.
     pub(super) stage: Stage,
     /// The current or the last attempt, or 0.
     pub(super) attempt: u64,
@@ -69,7 +74,9 @@ pub(super) struct Status {
     pub(super) members: BTreeSet<u64>,
     /// The member whose silence has ended that attempt.
     pub(super) lost: Option<u64>,
+    /// The end of the sender's log, once the sender has stopped for the attempt.
     pub(super) report: Option<Report>,
+    /// The hashes of the sender's new data, once it has converted.
     pub(super) digest: Option<Digest>,
 }
 

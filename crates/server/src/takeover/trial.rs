@@ -24,7 +24,7 @@ use super::{child, settings};
 
 /// The directory of a trial, beside `member`.
 pub const TRIAL_DIR: &str = "member.trial";
-/// The member does not serve meanwhile.
+/// The time limit for one run of etcd. The member does not serve meanwhile.
 const RUN_MAX: Duration = Duration::from_secs(15);
 const POLL: Duration = Duration::from_millis(50);
 /// A part of etcd's message about the data directory of the first run.

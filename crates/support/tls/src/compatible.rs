@@ -4,7 +4,7 @@
 //! |---|---|---|
 //! | version 1, without extensions | `openssl x509 -req` without `-extfile` | version 3, without extensions |
 //! | a client's or server's, but marked as a CA | `openssl req -x509 -CA` | the same, not marked as a CA |
-//! | with critical policies | company authorities | not critical; as in Go, every policy is acceptable |
+//! | with critical policies | company CAs | not critical; as in Go, every policy is acceptable |
 //! | with URIs | SPIFFE | with registered ids in their place, which [`uri_constraints`](crate::uri_constraints) checks |
 //!
 //! Nothing else changes, and [`AsSigned`] verifies the signature over the original bytes. The first two rows apply only to

@@ -79,7 +79,7 @@ impl OpenConnections {
         let (end, receiver) = oneshot::channel();
         socket.state = State::Watched(receiver);
         let mut watched = self.watched();
-        // The task also ends with its runtime, which need not be that of this connection.
+        // The task also ends with its runtime, which need not be this connection's runtime.
         if watched.task.as_ref().is_none_or(JoinHandle::is_finished) {
             watched.task = Some(tokio::spawn(Arc::clone(self).check_while_open(trusted.clone())));
         }

@@ -43,7 +43,7 @@ impl Trusted {
         };
         let mut roots = RootCertStore::empty();
         for certificate in &certificates {
-            // An invalid certificate among those of the system is ignored: it is not the user's mistake.
+            // An invalid certificate among the system's CAs is ignored: it is not the user's mistake.
             if let (Err(error), Some(file)) = (roots.add(certificate.clone()), file) {
                 return Err(Error::Content { path: file.to_owned(), what: error.to_string() });
             }
@@ -157,10 +157,10 @@ impl ExtendedKeyUsageValidator for Usage {
 #[expect(deprecated, reason = "only webpki can create the error that replaces this one")]
 const WRONG_USAGE: webpki::Error = webpki::Error::RequiredEkuNotFound;
 
-/// Converts an error of webpki to that of rustls.
+/// Converts an error of webpki to an error of rustls.
 fn refusal(error: webpki::Error, presented: &[Compatible<'_>]) -> Rustls {
     Rustls::InvalidCertificate(match error {
-        // As in Go, an authority that only has the name of a trusted one is an unknown one.
+        // As in Go, a CA that only has the name of a trusted CA is unknown.
         webpki::Error::UnknownIssuer | webpki::Error::InvalidSignatureForPublicKey => {
             CertificateError::UnknownIssuer
         }

@@ -1,4 +1,4 @@
-//! The name constraints on URIs, as SPIFFE's authorities have them.
+//! The name constraints on URIs, as SPIFFE's CAs have them.
 //!
 //! webpki refuses every URI below such a constraint. So URIs are [hidden](crate::compatible) from it as registered ids, and
 //! this module checks them in the chain that webpki has verified. What cannot be read is refused.

@@ -245,7 +245,7 @@ impl Switch<'_> {
         state.serving() == Some(self.target) && (self.target == Store::Etcd || !state.rolls_back)
     }
 
-    /// Fails if a host has a problem, or if the hosts are not those of one whole cluster.
+    /// Fails if a host has a problem, or if the hosts are not exactly the hosts of one cluster.
     fn examine(&self) -> Outcome<Vec<UnitState>> {
         let before = self.settled()?;
         let states = on_each(&self.members, |member| member.ask(Step::Examine))?;
@@ -275,7 +275,7 @@ impl Switch<'_> {
         Ok(states)
     }
 
-    /// The members of an interrupted run go on by themselves.
+    /// The members of an interrupted run continue their conversion by themselves.
     fn expect_no_conversion_since(&self, states: &[UnitState]) -> Outcome {
         if self.settled()?.iter().zip(states).any(|(now, then)| now.has_etcd_data != then.has_etcd_data) {
             return Err(Failure::error(
@@ -329,7 +329,7 @@ impl Switch<'_> {
         let (mut states, mut held_since) = (Vec::new(), None);
         let waited = self.waits.poll(&self.target.to_string(), || {
             states = on_each(&self.members, MemberHost::running_state)?;
-            // A member that was stopped has only now told who it is.
+            // A member that was stopped has only now reported its identity.
             membership::expect_one_cluster(&self.members, &states, self.target)?;
             if states.iter().all(|state| self.is_done(state)) {
                 return Ok(Ok(true));

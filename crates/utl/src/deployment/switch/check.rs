@@ -25,7 +25,7 @@ use serde::{Deserialize, Serialize};
 pub(super) use self::process::MemberProcess;
 
 pub(super) const OTHER_WAYS: &str = "In a container, change the image; see takeover.md. Otherwise start etcd-rs with the variables of that page.";
-/// The finding that no certificate lets this check in.
+/// The name of the finding that etcd's client port accepts none of the certificates that this check has.
 const LOGIN: &str = "login";
 /// The differences of compatibility.md that can stop a member or a client, and that this host does not show.
 const UNCHECKED: &str = "the certificates of other clients, proxies between the members, the filters of SELinux, AppArmor and \
@@ -54,7 +54,7 @@ pub(super) struct Finding {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct MemberFacts {
     pub(super) data_dir: PathBuf,
-    /// Its own record, and those of all members.
+    /// The member's own record, and the records of all members.
     pub(super) own: MemberRecord,
     pub(super) members: Vec<MemberRecord>,
     pub(super) has_v2_keys: bool,

@@ -1,4 +1,5 @@
-//! Whether the named hosts are those of one whole cluster. Otherwise the members would wait for each other for ever.
+//! Whether the named hosts are exactly the hosts of one cluster. Otherwise the members would wait for each other
+//! for ever.
 
 use ctl::failure::{Failure, Outcome};
 use datadir::MemberRecord;
@@ -8,7 +9,7 @@ use super::LOST_HOST;
 use super::member_host::MemberHost;
 use super::step::UnitState;
 
-/// A stopped member does not tell who it is, so it passes for any missing one.
+/// A stopped member does not report its identity, so it counts as any member that is missing.
 pub(super) fn expect_one_cluster(hosts: &[MemberHost<'_>], states: &[UnitState], target: Store) -> Outcome {
     // Only a member with a quorum is sure to know all members.
     let running =

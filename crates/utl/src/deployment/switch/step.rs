@@ -131,7 +131,7 @@ async fn wait_for_removal(unit: &Unit) {
     }
 }
 
-/// The unit with our drop-in, or else that of the running member, or else `etcd.service`.
+/// The unit with our drop-in, or else the running member's unit, or else `etcd.service`.
 fn find(may_reload: bool) -> Outcome<String> {
     let name = match &unit::switched()[..] {
         [name] => name.clone(),
@@ -141,7 +141,7 @@ fn find(may_reload: bool) -> Outcome<String> {
                     .with_hint(check::OTHER_WAYS)
             })?,
             Ok(None) => {
-                // A site with a unit of its own disables that of the distribution, which may have another store.
+                // A site with a unit of its own disables the distribution's unit, which may have another store.
                 let unit =
                     Unit::read("etcd.service").filter(|unit| unit.property("UnitFileState") != "disabled");
                 unit.map(|unit| unit.name).ok_or_else(|| {
@@ -184,7 +184,7 @@ async fn state(unit: &Unit, target: Option<Store>, parsed: &Parsed) -> Outcome<U
     let has_etcd_data = data_dir.join("member/snap/db").is_file();
     match target {
         Some(Store::Etcd) => rollback::examine(unit, process.as_ref(), &data_dir, &mut report),
-        // The restart is what a member needs that has the drop-in, and does not serve.
+        // A member that has the drop-in and does not serve needs the restart, so its findings must not block it.
         Some(Store::EtcdRs) if has_our_binary && !report.is_healthy => report.keep_only_login(),
         Some(Store::EtcdRs) if process.is_none() => {
             report.add(

@@ -21,7 +21,8 @@ use super::unit_text::UnitText;
 use crate::deployment::init::failed;
 
 const UNITS: &str = "/etc/systemd/system";
-/// Selects the binary of etcd-rs, and the target of its takeover. The name comes after those of the site.
+/// Selects the binary of etcd-rs, and the target of its takeover. The name sorts after the site's drop-ins, so this
+/// drop-in overrides them.
 pub(super) const DROP_IN: &str = "zz-etcd-rs.conf";
 /// Keeps the operator's edits of that drop-in for etcd.
 pub(super) const FLAGS_DROP_IN: &str = "zz-etcd-flags.conf";
@@ -31,7 +32,7 @@ const REFRESH_UNIT: &str = "etcd-rs-refresh.service";
 pub(super) const REFRESH_STEP: &str = "refresh";
 const HEADER: &str = "# The binary of etcd-rs runs in place of etcd's. Each start copies the unit's command here, until you edit this copy.\n\
                       # etcd cannot read the data, so go back with `etcd-rs-utl switch-to-etcd` instead of removing this file.";
-/// It outlasts the time from one member's return to the restart of the next.
+/// The delay of the takeover. It outlasts the time from one member's return to the restart of the next.
 const DELAY: &str = "5s";
 /// systemd kills a process after 90 s by default.
 const STOP_MAX: Duration = Duration::from_secs(300);
@@ -186,7 +187,8 @@ impl Unit {
         Ok(Some(text))
     }
 
-    /// The text of [`DROP_IN`] with the unit's present command. `None` if it has that command, or one of the operator.
+    /// The text of [`DROP_IN`] with the unit's present command. `None` if the drop-in already has that command, or
+    /// a command that the operator has edited.
     ///
     /// # Errors
     /// The result would not run our binary with the unit's flags.

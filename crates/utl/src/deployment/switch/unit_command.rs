@@ -120,7 +120,7 @@ impl UnitCommand {
         }
     }
 
-    /// The flags whose values differ from those of a running process. Those of the bootstrap have no effect any more.
+    /// The flags whose values differ from a running process's values. The bootstrap flags have no effect any more.
     pub(super) fn changes(&self, args: &[String], environment: &[(String, String)]) -> Vec<String> {
         let mut variables: Variables =
             environment.iter().filter(|(_, value)| !value.is_empty()).cloned().collect();

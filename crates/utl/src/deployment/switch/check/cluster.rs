@@ -158,7 +158,7 @@ async fn read_members(config: &Config, peer: &Settings, metrics: &MemberMetrics,
     }
 }
 
-/// Lets our listeners judge the certificates that etcd's listeners have just accepted.
+/// Checks that the listeners of etcd-rs would accept the certificates that etcd's listeners have just accepted.
 async fn check_certificates(config: &Config, url: &str, client: &Settings, report: &mut Report) {
     let action = "Issue another certificate; compatibility.md lists the limits.";
     let peer = &config.peer_tls.settings;

@@ -18,7 +18,8 @@ use super::Severity::{Advice, Manual, Problem, Unchecked};
 use super::cluster::MemberMetrics;
 use super::{OTHER_WAYS, Report};
 
-/// The clients below write all the time, so the first records show them.
+/// How many records the check reads. The clients that it looks for write all the time, so the first records show
+/// their keys.
 const RECORDS_READ: usize = 50_000;
 
 #[derive(Debug, Default)]

@@ -22,7 +22,7 @@ impl MemberProcess {
         entries.filter_map(|entry| Self::read(entry.file_name().to_str()?.parse().ok()?)).collect()
     }
 
-    /// The member that runs on a data directory, or else the only one. An etcd goes before an etcd-rs.
+    /// The member that runs on a data directory, or else the only one. If both run, an etcd is preferred to an etcd-rs.
     pub(crate) fn find(data_dir: Option<&Path>) -> Outcome<Option<Self>> {
         let mut found = Self::all();
         if let Some(data_dir) = data_dir {

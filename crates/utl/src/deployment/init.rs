@@ -14,11 +14,11 @@ mod file_changes;
 pub(crate) mod fuzzing;
 mod host_address;
 mod mistakes;
+mod mount;
 mod next_steps;
 mod plan;
 mod request;
 mod secrets;
-mod share;
 mod shared_files;
 mod shared_variables;
 mod standby;
@@ -111,7 +111,7 @@ fn apply(request: &InitRequest) -> Outcome<DirectoryUpdate> {
     }
     let _lock = lock(directory)?;
     let mut update = DirectoryUpdate::prepare(request)?;
-    if update.unmarked_share().is_some_and(|share| share::mark(share).is_ok()) {
+    if update.unmarked_mount().is_some_and(|path| mount::mark(path).is_ok()) {
         update = DirectoryUpdate::prepare(request)?;
     }
     update.changes.write()?;

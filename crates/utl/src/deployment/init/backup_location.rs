@@ -8,7 +8,7 @@ use super::next_steps::quoted;
 use super::shared_files::CREDENTIALS;
 use super::shared_variables::{BACKUP_SETTINGS, MEMBER_SETTINGS};
 use super::update::DirectoryUpdate;
-use super::{env_file, share};
+use super::{env_file, mount};
 
 pub(crate) const WRITTEN: &str = "BACKUP_LOCATION";
 pub(crate) const READ: &str = "ETCD_BACKUP_LOCATION";
@@ -99,5 +99,5 @@ fn remedy(directory: &str) -> String {
 fn plain(location: &str) -> &str {
     let location = location.trim();
     let path = backup::Store::directory_in(location).ok().flatten().unwrap_or(location);
-    share::without_mark(path.trim_end_matches('/')).trim_end_matches('/')
+    mount::without_mark(path.trim_end_matches('/')).trim_end_matches('/')
 }

@@ -14,20 +14,20 @@ pub(super) fn text(request: &InitRequest, update: &DirectoryUpdate) -> String {
     if request.backup.is_some() && update.plan.bucket_settings().is_some() {
         paragraphs.push(format!("Put the credentials for the bucket into {}.\n", path("root/bucket.env")));
     }
-    if let Some(share) = update.unmarked_share().filter(|_| !update.plan.is_marked) {
+    if let Some(mount) = update.unmarked_mount().filter(|_| !update.plan.is_marked) {
         paragraphs.push(format!(
             "This workstation cannot write to {}. If that is a share, mount it on each new host before you deploy.\n\
              A new host cannot tell a missing share from an empty backup.\n",
-            quoted(share)
+            quoted(mount)
         ));
     }
-    if let Some(share) =
+    if let Some(mount) =
         update.plan.backup_directory().filter(|_| request.backup.is_some() && update.plan.is_marked)
     {
         paragraphs.push(format!(
             "New members wait until they see the directory .mounted in {}. It exists on this workstation. If the\n\
              hosts have another share there, create it on that share.\n",
-            quoted(share)
+            quoted(mount)
         ));
     }
     paragraphs.extend(members(request, update));

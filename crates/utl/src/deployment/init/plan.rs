@@ -6,8 +6,8 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 
 use super::host_address::HostAddress;
+use super::mount;
 use super::request::ROOT;
-use super::share;
 
 /// The line of root's `env` that exports the credentials for the bucket.
 pub(super) const BUCKET_EXPORT: &str = "if [ -e \"$etcd_client_dir/bucket.env\" ]; then \
@@ -30,7 +30,7 @@ pub(super) struct ClusterPlan {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_guarded: bool,
     pub(super) backup: Option<String>,
-    /// Whether the backup is a directory with the mark of a [`share`].
+    /// Whether the backup is a directory with the mark of a network [`mount`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_marked: bool,
     pub(super) kubernetes: bool,
@@ -151,7 +151,7 @@ ETCD_LISTEN_METRICS_URLS=http://{listen}:2381
         );
         let backup = self.backup.as_ref().map(|location| {
             let (location, note) = match self.is_marked {
-                true => (share::through_mark(location), "\n# This path exists only while the share is mounted."),
+                true => (mount::through_mark(location), "\n# This path exists only while the share is mounted."),
                 false => (location.clone(), ""),
             };
             format!(

@@ -37,7 +37,7 @@ use super::plan::{BUCKET_EXPORT, ClusterPlan, RELEASED_BUCKET_EXPORT};
 use super::request::{API_SERVER, AUTHORITIES, InitRequest, PLAN_FILE, ROOT, is_name};
 use super::shared_files::CLUSTER_FILES;
 use super::shared_variables::{BACKUP_SETTINGS, MEMBER_SETTINGS};
-use super::{INSTALL, hex, share, versions};
+use super::{INSTALL, hex, mount, versions};
 
 /// Each release that changes [`INSTALL`] changes this line in it, and adds the earlier script's SHA-256 hash below.
 const INSTALL_VERSION: &str = "# This is the script of etcd-rs 0.3.0.";
@@ -105,7 +105,7 @@ impl DirectoryUpdate {
         };
         // The mark counts also while this workstation does not have the network mount.
         plan.is_marked = old.as_ref().is_some_and(|old| old.is_marked && old.backup == plan.backup)
-            || plan.backup_directory().is_some_and(|path| share::is_marked(path) || share::has_backup(path));
+            || plan.backup_directory().is_some_and(|path| mount::is_marked(path) || mount::has_backup(path));
         if let Some(old) = &old {
             plan.record_moves_since(old, &Vec::from_iter(holders.members.values().flatten()));
         }
@@ -163,11 +163,11 @@ impl DirectoryUpdate {
     }
 
     /// The backup's directory, if it needs its mark. An empty one may be a bare mount point, unless it is new in this run.
-    pub(super) fn unmarked_share(&self) -> Option<&Path> {
+    pub(super) fn unmarked_mount(&self) -> Option<&Path> {
         let is_new = self.old.as_ref().is_none_or(|old| old.backup != self.plan.backup);
         self.plan
             .backup_directory()
-            .filter(|path| !share::is_marked(path) && (is_new || share::has_backup(path)))
+            .filter(|path| !mount::is_marked(path) && (is_new || mount::has_backup(path)))
     }
 
     pub(super) fn print_warnings(&self) {

@@ -52,7 +52,7 @@ mod watch;
 use std::future::Future;
 use std::pin::Pin;
 
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Result};
 use crate::flags::{self, Flag};
 use crate::global::{self, Environment};
 use crate::output::out;
@@ -90,7 +90,7 @@ impl std::fmt::Debug for Action {
 }
 
 /// A running command.
-pub type Running = Pin<Box<dyn Future<Output = Outcome>>>;
+pub type Running = Pin<Box<dyn Future<Output = Result>>>;
 
 /// The flag `--help`, which every command has.
 static HELP: Flag = Flag::bool("help", "show this help").short('h');
@@ -239,7 +239,7 @@ pub fn words(path: &[&'static Command]) -> String {
 ///
 /// Flags may come before the name of the command and between its words. An unknown flag is assumed to take a
 /// value, as in cobra.
-pub fn find(root: &'static Command, mut args: Vec<Vec<u8>>) -> Outcome<(Path, Vec<Vec<u8>>)> {
+pub fn find(root: &'static Command, mut args: Vec<Vec<u8>>) -> Result<(Path, Vec<Vec<u8>>)> {
     let mut path: Path = vec![root];
     while let Some(at) = first_word(&flags_of(&path), &args) {
         let word = String::from_utf8_lossy(&args[at]).into_owned();
@@ -302,7 +302,7 @@ fn unknown_command(root: &Command, word: &str) -> Failure {
 }
 
 /// Runs a command line.
-pub async fn run(root: &'static Command, args: Vec<Vec<u8>>, environment: Environment) -> Outcome {
+pub async fn run(root: &'static Command, args: Vec<Vec<u8>>, environment: Environment) -> Result {
     // An unknown flag hides the word after it, so the path may miss the command that was meant.
     let means_check = [&b"check"[..], b"cluster"].iter().all(|word| args.iter().any(|arg| arg == word));
     let usage_error = |failure| if means_check { check::no_finding(failure) } else { failure };

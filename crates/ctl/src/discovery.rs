@@ -5,16 +5,16 @@
 
 use net::dns::Resolver;
 
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Result};
 
 /// The endpoints of a domain, those with TLS first. Empty if the lookup succeeds without SRV records.
-pub(crate) async fn endpoints(domain: &str, service_name: &str) -> Outcome<Vec<String>> {
+pub(crate) async fn endpoints(domain: &str, service_name: &str) -> Result<Vec<String>> {
     let resolver =
         Resolver::system().map_err(|error| Failure::error(format!("dns lookup errors: {error}")))?;
     endpoints_from(&resolver, domain, service_name).await
 }
 
-async fn endpoints_from(resolver: &Resolver, domain: &str, service_name: &str) -> Outcome<Vec<String>> {
+async fn endpoints_from(resolver: &Resolver, domain: &str, service_name: &str) -> Result<Vec<String>> {
     let suffix = if service_name.is_empty() { String::new() } else { format!("-{service_name}") };
     let look_up = async |service: &str, scheme: &str| {
         let places = resolver.services(&format!("_{service}{suffix}._tcp.{domain}")).await?;
@@ -42,7 +42,7 @@ mod tests {
         ("_etcd-client-x._tcp.example.org.", "SRV 1 2379 d.example.org."),
     ];
 
-    async fn found(domain: &str, service_name: &str) -> Outcome<Vec<String>> {
+    async fn found(domain: &str, service_name: &str) -> Result<Vec<String>> {
         let resolver = Resolver::with_search(net::dns::testing::serve(ZONE).await, &["net", "org"]).unwrap();
         endpoints_from(&resolver, domain, service_name).await
     }

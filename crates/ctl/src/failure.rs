@@ -3,7 +3,7 @@
 use std::io;
 
 /// The result of a command.
-pub type Outcome<T = ()> = Result<T, Failure>;
+pub type Result<T = (), E = Failure> = std::result::Result<T, E>;
 
 /// An unsuccessful end of the program.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -11,7 +11,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Result};
 
 pub use part_file::PartFile;
 pub use scratch_dir::ScratchDir;
@@ -25,7 +25,7 @@ pub fn path(argument: &[u8]) -> PathBuf {
 }
 
 /// Converts the name of a snapshot or a key file to write. Refuses `-`, which users pass for stdout: a file of that name would hold secrets.
-pub fn output_path(argument: &[u8]) -> Outcome<PathBuf> {
+pub fn output_path(argument: &[u8]) -> Result<PathBuf> {
     if argument == b"-" {
         return Err(Failure::bad_args(
             "cannot write this file to standard output; for a file named -, pass ./-",

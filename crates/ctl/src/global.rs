@@ -10,7 +10,7 @@ use client::{Client, ConnectOptions, TlsOptions};
 use config::flags::bare;
 
 use crate::discovery;
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Result};
 use crate::flags::{Flag, Kind, Parsed};
 use crate::go;
 use crate::output::err_line;
@@ -80,7 +80,7 @@ pub struct Globals {
     pub format: Format,
     /// The user name and password. Cached, so that commands that connect to several endpoints prompt only
     /// once.
-    credentials: OnceLock<Outcome<Option<(String, String)>>>,
+    credentials: OnceLock<Result<Option<(String, String)>>>,
 }
 
 /// The `ETCDCTL_*` variables of the process.
@@ -118,7 +118,7 @@ pub(crate) fn adopt_environment(
     inherited: &[&'static Flag],
     environment: &Environment,
     known: &[&str],
-) -> Outcome {
+) -> Result {
     for flag in inherited {
         let name = variable(flag);
         let Some(value) = environment.get(&name) else { continue };
@@ -158,7 +158,7 @@ fn log_line(level: &str, message: &str, variable: &str) -> String {
 
 impl Globals {
     /// Reads the global flags. The environment must already be applied.
-    pub fn new(parsed: &Parsed) -> Outcome<Self> {
+    pub fn new(parsed: &Parsed) -> Result<Self> {
         let mut globals =
             Self { parsed: parsed.clone(), format: Format::Simple, credentials: OnceLock::new() };
         if globals.parsed.on("debug") {
@@ -182,7 +182,7 @@ impl Globals {
     }
 
     /// The endpoints found by `--discovery-srv`, or else the value of `--endpoints`; may be empty.
-    pub async fn endpoints(&self) -> Outcome<Vec<String>> {
+    pub async fn endpoints(&self) -> Result<Vec<String>> {
         let found = self.discovered().await?;
         let endpoints = if found.is_empty() { self.given_endpoints() } else { found };
         secrets::refuse_logins(&endpoints, "--user")?;
@@ -209,17 +209,17 @@ impl Globals {
     }
 
     /// Connects to all endpoints.
-    pub async fn connect(&self) -> Outcome<Client> {
+    pub async fn connect(&self) -> Result<Client> {
         self.connect_to(self.endpoints().await?).await
     }
 
     /// Connects to the given endpoints.
-    pub(crate) async fn connect_to(&self, endpoints: Vec<String>) -> Outcome<Client> {
+    pub(crate) async fn connect_to(&self, endpoints: Vec<String>) -> Result<Client> {
         connect(self.own_options(endpoints)?).await
     }
 
     /// The options of a client for these endpoints, with the user's credentials.
-    pub(crate) fn own_options(&self, endpoints: Vec<String>) -> Outcome<ConnectOptions> {
+    pub(crate) fn own_options(&self, endpoints: Vec<String>) -> Result<ConnectOptions> {
         let (options, token) = (self.anonymous_options(endpoints)?, self.value("auth-jwt-token"));
         let credentials = if token.is_empty() { self.credentials()? } else { None };
         Ok(match credentials {
@@ -230,12 +230,12 @@ impl Globals {
     }
 
     /// Whether a client sends a password or a token.
-    pub(crate) fn has_secret(&self) -> Outcome<bool> {
+    pub(crate) fn has_secret(&self) -> Result<bool> {
         Ok(!self.value("auth-jwt-token").is_empty() || self.credentials()?.is_some())
     }
 
     /// The options of a client that does not log in.
-    pub(crate) fn anonymous_options(&self, endpoints: Vec<String>) -> Outcome<ConnectOptions> {
+    pub(crate) fn anonymous_options(&self, endpoints: Vec<String>) -> Result<ConnectOptions> {
         self.options(endpoints, self.tls()?)
     }
 
@@ -245,7 +245,7 @@ impl Globals {
         endpoints: Vec<String>,
         tls: Option<TlsOptions>,
         credentials: Option<(String, String)>,
-    ) -> Outcome<Client> {
+    ) -> Result<Client> {
         let mut options = self.options(endpoints, tls)?;
         if let Some((name, password)) = credentials {
             options = options.user(name, password);
@@ -253,7 +253,7 @@ impl Globals {
         connect(options).await
     }
 
-    fn options(&self, endpoints: Vec<String>, tls: Option<TlsOptions>) -> Outcome<ConnectOptions> {
+    fn options(&self, endpoints: Vec<String>, tls: Option<TlsOptions>) -> Result<ConnectOptions> {
         let mut options = ConnectOptions::new(endpoints)
             .connect_timeout(self.duration("dial-timeout"))
             .connect_tcp_with(|address| Box::pin(crate::https_proxy::connect(address)))
@@ -269,7 +269,7 @@ impl Globals {
     }
 
     /// The endpoints found by `--discovery-srv`, if it is given.
-    async fn discovered(&self) -> Outcome<Vec<String>> {
+    async fn discovered(&self) -> Result<Vec<String>> {
         let domain = self.value("discovery-srv");
         if domain.is_empty() {
             return Ok(Vec::new());
@@ -291,7 +291,7 @@ impl Globals {
         go::parse_bool(self.value("insecure-discovery")) != Ok(false)
     }
 
-    fn message_limits(&self) -> Outcome<(usize, Option<usize>)> {
+    fn message_limits(&self) -> Result<(usize, Option<usize>)> {
         let limit = |name| usize::try_from(self.parsed.int(name)).ok().filter(|&limit| limit > 0);
         match (limit("max-request-bytes"), limit("max-recv-bytes")) {
             (Some(send), Some(recv)) if send > recv => Err(Failure::bad_connection(format!(
@@ -302,13 +302,13 @@ impl Globals {
     }
 
     /// The user name and password, if given. Prompts for a missing password.
-    pub fn credentials(&self) -> Outcome<Option<(String, String)>> {
+    pub fn credentials(&self) -> Result<Option<(String, String)>> {
         let ask = || credentials(self.value("user"), self.value("password"), "Password: ");
         self.credentials.get_or_init(ask).clone()
     }
 
     /// The TLS options, if a flag requests TLS. An `https://` endpoint uses TLS even without them.
-    pub fn tls(&self) -> Outcome<Option<TlsOptions>> {
+    pub fn tls(&self) -> Result<Option<TlsOptions>> {
         let file = |name| Some(self.value(name)).filter(|file| !file.is_empty());
         let files = [file("cacert"), file("cert"), file("key")];
         // If insecure discovery is disabled, the server's certificate must be valid for the discovery domain.
@@ -336,7 +336,7 @@ impl Globals {
     }
 
     /// The host and TLS settings for plain HTTP requests to an endpoint.
-    pub(crate) fn plain_http(&self, endpoint: &str) -> Outcome<(String, Option<tls::Settings>)> {
+    pub(crate) fn plain_http(&self, endpoint: &str) -> Result<(String, Option<tls::Settings>)> {
         let asked = self.tls()?.is_some();
         let (secure, host) = match endpoint.split_once("://") {
             Some(("http", host)) => (false, host),
@@ -356,7 +356,7 @@ impl Globals {
         Ok((host, secure.then_some(settings)))
     }
 
-    fn refuse_empty_files(&self) -> Outcome {
+    fn refuse_empty_files(&self) -> Result {
         match ["cert", "key", "cacert"].iter().find(|name| self.parsed.get(name) == Some("")) {
             Some(name) => Err(Failure::bad_args(format!("empty string is passed to --{name} option"))),
             None => Ok(()),
@@ -387,7 +387,7 @@ impl Globals {
     }
 }
 
-async fn connect(options: ConnectOptions) -> Outcome<Client> {
+async fn connect(options: ConnectOptions) -> Result<Client> {
     let client = Client::connect(options).await.map_err(|error| match error {
         client::Error::Tls(_) => Failure::bad_args(error),
         error => Failure::bad_connection(trouble::readable(error)),
@@ -399,7 +399,7 @@ async fn connect(options: ConnectOptions) -> Outcome<Client> {
 
 /// Splits `name[:password]`. If `password` is given, `user` is only the name. Prompts for a missing password.
 /// Returns `None` if the name or the password is empty.
-pub fn credentials(user: &str, password: &str, question: &str) -> Outcome<Option<(String, String)>> {
+pub fn credentials(user: &str, password: &str, question: &str) -> Result<Option<(String, String)>> {
     let (name, password) = match (user.split_once(':'), password) {
         _ if user.is_empty() => return Ok(None),
         (Some((name, password)), "") => (name, password.to_owned()),
@@ -414,7 +414,7 @@ pub fn credentials(user: &str, password: &str, question: &str) -> Outcome<Option
 }
 
 /// TLS options with the given CA bundle, certificate and key.
-pub(crate) fn with_files(mut tls: TlsOptions, files: [Option<&str>; 3]) -> Outcome<TlsOptions> {
+pub(crate) fn with_files(mut tls: TlsOptions, files: [Option<&str>; 3]) -> Result<TlsOptions> {
     let [ca, cert, key] = files;
     if let Some(ca) = ca {
         tls = tls.ca_file(ca);

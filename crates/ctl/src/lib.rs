@@ -45,7 +45,7 @@ use std::os::unix::ffi::OsStringExt;
 use std::process::ExitCode;
 
 use crate::command::Command;
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Result};
 use crate::output::{err_line, error_line};
 use crate::program::Program;
 
@@ -74,7 +74,7 @@ pub fn main(root: &'static Command) -> ExitCode {
     }
 }
 
-fn run(root: &'static Command) -> Outcome {
+fn run(root: &'static Command) -> Result {
     let args: Vec<Vec<u8>> = std::env::args_os().skip(1).map(OsStringExt::into_vec).collect();
     let environment = match Program::of(root) {
         Program::Ctl => global::environment(std::env::vars_os()),

@@ -27,7 +27,7 @@ use api::mvccpb::KeyValue;
 use mvcc::KvHash;
 use prost::Message as _;
 
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Result};
 use crate::go;
 
 pub use api::json::go_string as json_string;
@@ -194,7 +194,7 @@ pub struct Printer {
 
 impl Printer {
     /// Formats a response.
-    pub fn print(&self, answer: &Answer<'_>) -> Outcome<Vec<u8>> {
+    pub fn print(&self, answer: &Answer<'_>) -> Result<Vec<u8>> {
         let mut text = Vec::new();
         let known = match self.format {
             Format::Simple => {

@@ -3,7 +3,7 @@
 use std::io::{self, BufRead, Write};
 use std::process::{Command as Process, Stdio};
 
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Result};
 use crate::output::{err_line, out, out_line};
 
 /// Prompts for a password without echo. Without a terminal, reads a line of stdin.
@@ -31,7 +31,7 @@ pub fn agrees(question: &str) -> io::Result<bool> {
 }
 
 /// Prompts twice for the password of a new user.
-pub(crate) fn new_password(user: &str) -> Outcome<String> {
+pub(crate) fn new_password(user: &str) -> Result<String> {
     let failed = |error| Failure::bad_args(format!("failed to ask password: {error}"));
     let password = ask(&format!("Password of {user}: ")).map_err(failed)?;
     if password.is_empty() {
@@ -45,7 +45,7 @@ pub(crate) fn new_password(user: &str) -> Outcome<String> {
 }
 
 /// The first line of stdin as a new password, read without a prompt; `None` if the line is blank or missing.
-pub(crate) fn piped_password() -> Outcome<Option<String>> {
+pub(crate) fn piped_password() -> Result<Option<String>> {
     let password = line().map_err(|error| Failure::bad_args(format!("failed to read password: {error}")))?;
     if password.trim_start_matches('\u{feff}').trim().is_empty() {
         return Ok(None);

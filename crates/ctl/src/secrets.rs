@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Result};
 
 /// Stands for a secret.
 pub(crate) const HIDDEN: &str = "<hidden>";
@@ -28,7 +28,7 @@ pub(crate) fn without_login(url: &str) -> String {
 }
 
 /// Fails if an endpoint has a login. No connection would use it, and many messages name an endpoint.
-pub(crate) fn refuse_logins(endpoints: &[String], flag: &str) -> Outcome {
+pub(crate) fn refuse_logins(endpoints: &[String], flag: &str) -> Result {
     let has_login = |endpoint: &String| endpoint.contains('@') && !endpoint.starts_with("unix");
     if endpoints.iter().any(has_login) {
         let text = format!("an endpoint contains a user or a password; pass those with {flag} instead");

@@ -16,7 +16,7 @@ use clap::{Args, CommandFactory as _, Parser, Subcommand, ValueEnum};
 
 use self::http::{Endpoints, Form};
 use self::response::Response;
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Result};
 use crate::go;
 use crate::output::{err_line, out};
 
@@ -231,7 +231,7 @@ struct WatchFlags {
 }
 
 /// Runs a command line without the name of the program.
-pub(crate) async fn run(args: Vec<Vec<u8>>) -> Outcome {
+pub(crate) async fn run(args: Vec<Vec<u8>>) -> Result {
     let words = args.into_iter().map(|arg| String::from_utf8_lossy(&arg).into_owned());
     let line = match Line::try_parse_from(
         [crate::program::started_as()].into_iter().chain(with_two_dashes(words)),
@@ -287,7 +287,7 @@ fn with_two_dashes(words: impl Iterator<Item = String>) -> impl Iterator<Item = 
     })
 }
 
-async fn short(endpoints: &Endpoints, command: V2Command, output: Output) -> Outcome {
+async fn short(endpoints: &Endpoints, command: V2Command, output: Output) -> Result {
     let put = async |key: &str, value: Option<String>, query: Form, ttl: Ttl| {
         let mut body = Form::default();
         if let Some(value) = value {
@@ -352,7 +352,7 @@ async fn short(endpoints: &Endpoints, command: V2Command, output: Output) -> Out
     }
 }
 
-async fn removed(endpoints: &Endpoints, key: &str, query: &Form, output: Output) -> Outcome {
+async fn removed(endpoints: &Endpoints, key: &str, query: &Form, output: Output) -> Result {
     let response: Response = endpoints.keys("DELETE", key, query, &Form::default()).await?;
     if response.node.dir && output == Output::Simple { Ok(()) } else { response.print(output) }
 }
@@ -373,7 +373,7 @@ impl ReadFlags {
     }
 }
 
-fn value_or_stdin(value: Option<String>) -> Outcome<String> {
+fn value_or_stdin(value: Option<String>) -> Result<String> {
     if let Some(value) = value {
         return Ok(value);
     }

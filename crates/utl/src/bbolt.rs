@@ -6,7 +6,7 @@ use std::fs::File;
 
 use boltdb::{Bucket, Reader};
 use ctl::command::{Action, Command, Invocation, say};
-use ctl::failure::{Failure, Outcome};
+use ctl::failure::{Failure, Result};
 use ctl::files;
 use ctl::flags::Flag;
 
@@ -47,7 +47,7 @@ static KEYS: Command =
 async fn open<const N: usize>(
     invocation: &Invocation,
     wanted: [&str; N],
-) -> Outcome<(Reader<File>, [Vec<u8>; N])> {
+) -> Result<(Reader<File>, [Vec<u8>; N])> {
     let [file, rest @ ..] = invocation.args() else {
         return Err(Failure::bad_args("a file name is required"));
     };
@@ -60,12 +60,12 @@ async fn open<const N: usize>(
     Ok((database::open(&files::path(file), Access::Read, lock_timeout).await?, rest))
 }
 
-fn bucket<'r>(reader: &'r Reader<File>, name: &[u8]) -> Outcome<Bucket<'r, File>> {
+fn bucket<'r>(reader: &'r Reader<File>, name: &[u8]) -> Result<Bucket<'r, File>> {
     let found = reader.bucket(name).map_err(Failure::error)?;
     found.ok_or_else(|| Failure::error(format!("bucket not found: {}", ctl::go::quote(name))))
 }
 
-async fn buckets(invocation: Invocation) -> Outcome {
+async fn buckets(invocation: Invocation) -> Result {
     let (reader, []) = open(&invocation, []).await?;
     let root = reader.root().map_err(Failure::error)?;
     let mut buckets = root.cursor();
@@ -75,7 +75,7 @@ async fn buckets(invocation: Invocation) -> Outcome {
     Ok(())
 }
 
-async fn check(invocation: Invocation) -> Outcome {
+async fn check(invocation: Invocation) -> Result {
     let (reader, []) = open(&invocation, []).await?;
     let complaints = reader.check().map_err(Failure::error)?;
     if complaints.is_empty() {
@@ -86,7 +86,7 @@ async fn check(invocation: Invocation) -> Outcome {
     Err(Failure::error("the database is damaged"))
 }
 
-async fn get(invocation: Invocation) -> Outcome {
+async fn get(invocation: Invocation) -> Result {
     let format = BytesFormat::of(&invocation.parsed)?;
     let (reader, [name, key]) = open(&invocation, ["bucket", "key"]).await?;
     let key = match invocation.parsed.get("parse-format") {
@@ -106,12 +106,12 @@ async fn get(invocation: Invocation) -> Outcome {
     say(format.show(&value))
 }
 
-async fn info(invocation: Invocation) -> Outcome {
+async fn info(invocation: Invocation) -> Result {
     let (reader, []) = open(&invocation, []).await?;
     say(format!("Page Size: {}", reader.page_size()))
 }
 
-async fn keys(invocation: Invocation) -> Outcome {
+async fn keys(invocation: Invocation) -> Result {
     let format = BytesFormat::of(&invocation.parsed)?;
     let (reader, [name]) = open(&invocation, ["bucket"]).await?;
     let bucket = bucket(&reader, &name)?;

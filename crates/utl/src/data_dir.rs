@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use backend::DiskBackend;
-use ctl::failure::{Failure, Outcome};
+use ctl::failure::{Failure, Result};
 
 use super::database;
 
@@ -21,14 +21,14 @@ pub(crate) enum DataDir {
 impl DataDir {
     /// Detects the type of a directory. If it is neither, it is treated as an empty one of etcd, so that the
     /// error is etcdutl's.
-    pub(crate) fn find(path: &Path) -> Outcome<Self> {
+    pub(crate) fn find(path: &Path) -> Result<Self> {
         let own = datadir::data_dir::state_dir(path).map_err(Failure::error)?;
         Ok(own.map_or_else(|| Self::Etcd(path.join("member/snap/db")), Self::Own))
     }
 }
 
 /// Opens the state of a stopped etcd-rs member in place. After a crash it lacks the last entries of the log.
-pub(crate) async fn open_state(state: &Path, lock_timeout: Option<Duration>) -> Outcome<Arc<DiskBackend>> {
+pub(crate) async fn open_state(state: &Path, lock_timeout: Option<Duration>) -> Result<Arc<DiskBackend>> {
     if !state.exists() {
         return Err(database::missing(state));
     }

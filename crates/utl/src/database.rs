@@ -10,7 +10,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use boltdb::Reader;
-use ctl::failure::{Failure, Outcome};
+use ctl::failure::{Failure, Result};
 use ctl::files::{LOCK_RETRY_INTERVAL, is_named};
 use ctl::flags::Parsed;
 use ctl::go;
@@ -39,13 +39,13 @@ pub(crate) async fn open(
     path: &Path,
     access: Access,
     lock_timeout: Option<Duration>,
-) -> Outcome<Reader<File>> {
+) -> Result<Reader<File>> {
     let file = locked(path, access, lock_timeout).await?;
     Reader::new(file).map_err(Failure::error)
 }
 
 /// Opens and locks a file. It stays locked until it is dropped.
-pub(crate) async fn locked(path: &Path, access: Access, lock_timeout: Option<Duration>) -> Outcome<File> {
+pub(crate) async fn locked(path: &Path, access: Access, lock_timeout: Option<Duration>) -> Result<File> {
     if !path.exists() {
         return Err(missing(path));
     }
@@ -83,8 +83,8 @@ pub(crate) fn missing(path: &Path) -> Failure {
 pub(crate) async fn wait<T>(
     path: &Path,
     lock_timeout: Option<Duration>,
-    mut attempt: impl AsyncFnMut() -> Outcome<Option<T>>,
-) -> Outcome<T> {
+    mut attempt: impl AsyncFnMut() -> Result<Option<T>>,
+) -> Result<T> {
     let started = Instant::now();
     let mut told = false;
     loop {

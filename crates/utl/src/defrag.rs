@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use backend::{Backend as _, Table};
 use ctl::command::{Command, Invocation};
-use ctl::failure::{Failure, Outcome};
+use ctl::failure::{Failure, Result};
 use ctl::flags::Flag;
 use ctl::printer::si;
 
@@ -27,7 +27,7 @@ pub(crate) static COMMAND: Command = Command {
     action: ctl::run!(run),
 };
 
-async fn run(invocation: Invocation) -> Outcome {
+async fn run(invocation: Invocation) -> Result {
     required::flags(&invocation, &["data-dir"])?;
     let (_, parsed) = invocation.session()?;
     let named = parsed.get("data-dir").unwrap_or_default();
@@ -37,7 +37,7 @@ async fn run(invocation: Invocation) -> Outcome {
     })
 }
 
-async fn defragment(data_dir: &Path, lock_timeout: Option<Duration>) -> Outcome {
+async fn defragment(data_dir: &Path, lock_timeout: Option<Duration>) -> Result {
     match DataDir::find(data_dir)? {
         DataDir::Etcd(file) => {
             let old = database::open(&file, Access::Replace, lock_timeout).await?;

@@ -9,7 +9,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use ctl::command::{Command, Invocation, help};
-use ctl::failure::{Failure, Outcome};
+use ctl::failure::{Failure, Result};
 use ctl::files;
 use ctl::flags::Flag;
 use ctl::printer::Answer;
@@ -31,7 +31,7 @@ pub(crate) static COMMAND: Command = Command {
     action: ctl::run!(run),
 };
 
-async fn run(invocation: Invocation) -> Outcome {
+async fn run(invocation: Invocation) -> Result {
     let [argument] = invocation.args() else {
         let count = invocation.args().len();
         return Err(Failure::error(format!("accepts 1 arg(s), received {count}"))
@@ -43,7 +43,7 @@ async fn run(invocation: Invocation) -> Outcome {
     session.print(&Answer::OfflineHash(&hash))
 }
 
-async fn hash(path: &Path, revision: i64, lock_timeout: Option<Duration>) -> Outcome<KvHash> {
+async fn hash(path: &Path, revision: i64, lock_timeout: Option<Duration>) -> Result<KvHash> {
     if let Some(dir) = StoppedMember::find(path) {
         let copy = MemberCopy::read_as_stored(&dir, lock_timeout).await?;
         let _shown = ElapsedTime::show("hashing");

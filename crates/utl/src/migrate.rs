@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use boltdb::Reader;
 use ctl::command::{Command, Invocation};
-use ctl::failure::{Failure, Outcome};
+use ctl::failure::{Failure, Result};
 use ctl::flags::Flag;
 use ctl::go::quote;
 
@@ -62,7 +62,7 @@ impl std::fmt::Display for Version {
 
 impl Version {
     /// Parses `X.Y`.
-    fn parse(text: &str) -> Outcome<Self> {
+    fn parse(text: &str) -> Result<Self> {
         if text.matches('.').count() != 1 {
             let text = quote(text.as_bytes());
             return Err(Failure::bad_args(format!(
@@ -100,7 +100,7 @@ impl Version {
     }
 }
 
-async fn run(invocation: Invocation) -> Outcome {
+async fn run(invocation: Invocation) -> Result {
     required::flags(&invocation, &["data-dir", "target-version"])?;
     let (_, parsed) = invocation.session()?;
     let target = Version::parse(parsed.get("target-version").unwrap_or_default())?;
@@ -108,7 +108,7 @@ async fn run(invocation: Invocation) -> Outcome {
     migrate(Path::new(data_dir), target, parsed.on("force"), database::lock_timeout(&parsed)).await
 }
 
-async fn migrate(data_dir: &Path, target: Version, force: bool, lock_timeout: Option<Duration>) -> Outcome {
+async fn migrate(data_dir: &Path, target: Version, force: bool, lock_timeout: Option<Duration>) -> Result {
     let file = match DataDir::find(data_dir)? {
         DataDir::Etcd(file) => file,
         DataDir::Own(_) => {
@@ -175,7 +175,7 @@ fn steps(current: Version, target: Version) -> Result<Vec<Version>, String> {
 
 /// Detects the storage version of a file. A file without a version record is of 3.5 if it has the records
 /// that 3.5 introduced.
-fn detect(reader: &Reader<File>) -> Outcome<Version> {
+fn detect(reader: &Reader<File>) -> Result<Version> {
     let meta = reader.bucket(META).map_err(Failure::error)?;
     let meta = meta.ok_or_else(|| Failure::error(boltdb::Error::Invalid))?;
     let value = |key: &[u8]| meta.get(key).map_err(Failure::error);

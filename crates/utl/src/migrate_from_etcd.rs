@@ -4,7 +4,7 @@ use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 
 use ctl::command::{Action, Command, Invocation, say};
-use ctl::failure::{Failure, Outcome};
+use ctl::failure::{Failure, Result};
 use ctl::files;
 use ctl::flags::{Flag, Parsed};
 use ctl::output::err_line;
@@ -54,7 +54,7 @@ pub(crate) static COMMAND: Command = Command {
     action: Action::Run(|invocation| Box::pin(run(invocation))),
 };
 
-async fn run(invocation: Invocation) -> Outcome {
+async fn run(invocation: Invocation) -> Result {
     if invocation.parsed.on("check") {
         return switch::check::run(invocation).await;
     }
@@ -135,7 +135,7 @@ fn beside(source: &Path) -> PathBuf {
     source.with_file_name(name)
 }
 
-fn tell(migrate: &Migrate, came_over: &Migrated) -> Outcome {
+fn tell(migrate: &Migrate, came_over: &Migrated) -> Result {
     let Migrated { revision, name, member_id, cluster_id, entries, .. } = came_over;
     err_line(format!(
         "{{\"level\":\"info\",\"msg\":\"migrated\",\"data-dir\":{:?},\"current-rev\":{revision},\"entries\":{entries},\

@@ -1,10 +1,10 @@
 //! Required flags.
 
 use ctl::command::{Invocation, help};
-use ctl::failure::{Failure, Outcome};
+use ctl::failure::{Failure, Result};
 
 /// Rejects a command line without these flags, with cobra's message.
-pub(crate) fn flags(invocation: &Invocation, names: &[&str]) -> Outcome {
+pub(crate) fn flags(invocation: &Invocation, names: &[&str]) -> Result {
     let missing: Vec<String> = names
         .iter()
         .filter(|name| !invocation.parsed.is_set(name))

@@ -5,7 +5,7 @@ use std::io::BufWriter;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use ctl::failure::{Failure, Outcome};
+use ctl::failure::{Failure, Result};
 use ctl::files::ScratchDir;
 use datadir::{LogOptions, StoppedMember};
 
@@ -21,7 +21,7 @@ pub(crate) struct MemberCopy {
 
 impl MemberCopy {
     /// Reads a directory that [`StoppedMember::find`] returned. Waits while a member runs on it.
-    pub(crate) async fn read(dir: &Path, log: &LogOptions, lock_timeout: Option<Duration>) -> Outcome<Self> {
+    pub(crate) async fn read(dir: &Path, log: &LogOptions, lock_timeout: Option<Duration>) -> Result<Self> {
         let scratch = ScratchDir::create(&std::env::temp_dir())
             .map_err(|error| with_remedy(&format!("create a temporary directory: {error}")))?;
         let attempt = async || StoppedMember::read(dir, log, scratch.path()).await.map_err(in_scratch);
@@ -42,7 +42,7 @@ impl MemberCopy {
     }
 
     /// Like [`read`](Self::read), with a result that does not depend on the clock, so that hosts can be compared.
-    pub(crate) async fn read_as_stored(dir: &Path, lock_timeout: Option<Duration>) -> Outcome<Self> {
+    pub(crate) async fn read_as_stored(dir: &Path, lock_timeout: Option<Duration>) -> Result<Self> {
         let mut log = LogOptions::default();
         log.keeps_revision = true;
         Self::read(dir, &log, lock_timeout).await
@@ -63,7 +63,7 @@ pub(crate) struct SnapshotFile {
 
 impl SnapshotFile {
     /// Saves a temporary snapshot if the argument is the directory of a stopped member.
-    pub(crate) async fn of(argument: &Path, lock_timeout: Option<Duration>) -> Outcome<Self> {
+    pub(crate) async fn of(argument: &Path, lock_timeout: Option<Duration>) -> Result<Self> {
         let Some(dir) = StoppedMember::find(argument) else {
             return Ok(Self { path: argument.to_owned(), _scratch: None });
         };

@@ -5,7 +5,7 @@ use api::etcdserverpb::AlarmResponse;
 use diagnosis::Fence;
 
 use super::{Action, Command, Invocation};
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Result};
 use crate::flags::Flag;
 use crate::printer::Answer;
 
@@ -19,14 +19,14 @@ static DISARM: Command = Command::new("disarm", "", "Disarms all alarms", run!(d
     "also lift a fence; first stop the cluster that has taken over, permanently",
 )]);
 
-async fn list(invocation: Invocation) -> Outcome {
+async fn list(invocation: Invocation) -> Result {
     no_arguments(&invocation, "list")?;
     let (session, client) = invocation.connect().await?;
     let response = session.within(client.alarms()).await?;
     session.print(&Answer::Alarms(&response))
 }
 
-async fn disarm(invocation: Invocation) -> Outcome {
+async fn disarm(invocation: Invocation) -> Result {
     no_arguments(&invocation, "disarm")?;
     let force = invocation.parsed.on("force");
     let (session, client) = invocation.connect().await?;
@@ -53,7 +53,7 @@ async fn disarm(invocation: Invocation) -> Outcome {
     Ok(())
 }
 
-fn no_arguments(invocation: &Invocation, command: &str) -> Outcome {
+fn no_arguments(invocation: &Invocation, command: &str) -> Result {
     if invocation.args().is_empty() {
         return Ok(());
     }

@@ -4,7 +4,7 @@ use api::status;
 use client::Client;
 
 use super::{Action, Command, Invocation, Session, say};
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Result};
 use crate::flags::Flag;
 use crate::printer::Answer;
 use crate::{go, output};
@@ -28,7 +28,7 @@ static DISABLE: Command = Command::new("disable", "", "Disables authentication",
 
 static STATUS: Command = Command::new("status", "", "Shows whether authentication is enabled", run!(show));
 
-async fn enable(invocation: Invocation) -> Outcome {
+async fn enable(invocation: Invocation) -> Result {
     let password = invocation.parsed.get("root-password-file").map(read_password).transpose()?;
     let (session, client) = begin(invocation, "enable").await?;
     if let Some(password) = password
@@ -40,7 +40,7 @@ async fn enable(invocation: Invocation) -> Outcome {
     say("Authentication Enabled")
 }
 
-fn read_password(file: &str) -> Outcome<String> {
+fn read_password(file: &str) -> Result<String> {
     // The text may be the password itself.
     let bytes = std::fs::read(file).map_err(|error| {
         Failure::bad_args(format!("read the file that --root-password-file names: {}", go::os_error(&error)))
@@ -53,7 +53,7 @@ fn read_password(file: &str) -> Outcome<String> {
 }
 
 /// Whether root can log in with this password. Setting it again would end all tokens of root.
-async fn is_root_password(session: &Session, client: &Client, password: &str) -> Outcome<bool> {
+async fn is_root_password(session: &Session, client: &Client, password: &str) -> Result<bool> {
     if !session.within(client.auth_status()).await?.enabled {
         return Ok(false);
     }
@@ -90,19 +90,19 @@ async fn enable_with_root(client: &Client) -> client::Result<()> {
     }
 }
 
-async fn disable(invocation: Invocation) -> Outcome {
+async fn disable(invocation: Invocation) -> Result {
     let (session, client) = begin(invocation, "disable").await?;
     session.within(client.auth_disable()).await?;
     say("Authentication Disabled")
 }
 
-async fn show(invocation: Invocation) -> Outcome {
+async fn show(invocation: Invocation) -> Result {
     let (session, client) = begin(invocation, "status").await?;
     let response = session.within(client.auth_status()).await?;
     session.print(&Answer::AuthStatus(&response))
 }
 
-async fn begin(invocation: Invocation, name: &str) -> Outcome<(Session, Client)> {
+async fn begin(invocation: Invocation, name: &str) -> Result<(Session, Client)> {
     if !invocation.args().is_empty() {
         return Err(Failure::bad_args(format!("auth {name} command does not accept any arguments")));
     }

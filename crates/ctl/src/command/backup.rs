@@ -17,7 +17,7 @@ use backup::{Backup, Keys, Point, Store, times};
 use serde_json::{Value, json};
 
 use super::{Action, Command, Invocation, Session};
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Result};
 use crate::files::ScratchDir;
 use crate::flags::Parsed;
 use crate::printer::{Format, si};
@@ -51,7 +51,7 @@ impl From<backup::Error> for Failure {
 }
 
 /// Checks the number of arguments and the output format, and takes the global flags.
-fn begin(invocation: Invocation, arguments: usize) -> Outcome<(Session, Parsed)> {
+fn begin(invocation: Invocation, arguments: usize) -> Result<(Session, Parsed)> {
     let command = invocation.path[invocation.path.len() - 1];
     if invocation.args().len() != arguments {
         let usage = command.usage.trim_start_matches("[options] ");
@@ -65,12 +65,12 @@ fn begin(invocation: Invocation, arguments: usize) -> Outcome<(Session, Parsed)>
 }
 
 /// The location in the first argument.
-fn location(parsed: &Parsed) -> Outcome<&str> {
+fn location(parsed: &Parsed) -> Result<&str> {
     std::str::from_utf8(&parsed.positionals[0])
         .map_err(|_| Failure::bad_args("the location is not valid UTF-8"))
 }
 
-fn keys(parsed: &Parsed) -> Outcome<Keys> {
+fn keys(parsed: &Parsed) -> Result<Keys> {
     match parsed.get("key-file") {
         // An unset variable in a script must not turn the encryption off.
         Some("") => Err(Failure::bad_args("--key-file is empty")),
@@ -86,7 +86,7 @@ fn temp_dir(parsed: &Parsed, default: PathBuf) -> PathBuf {
 
 /// Opens the backup to read it, with a temporary directory of its own. That directory has plain data, and is deleted
 /// even if a signal ends the command while a thread still works there.
-fn open(parsed: &Parsed, default_temp_dir: PathBuf) -> Outcome<(ScratchDir, Backup)> {
+fn open(parsed: &Parsed, default_temp_dir: PathBuf) -> Result<(ScratchDir, Backup)> {
     let (keys, store) = (keys(parsed)?, Store::open(location(parsed)?)?);
     let parent = temp_dir(parsed, default_temp_dir);
     let directory = ScratchDir::create(&parent).map_err(|error| {
@@ -105,7 +105,7 @@ async fn with_progress<T>(
     backup: &Backup,
     signals: &mut Signals,
     call: impl Future<Output = backup::Result<T>>,
-) -> Outcome<T> {
+) -> Result<T> {
     let (mut call, mut shown) = (pin!(call), Progress::logged("reading the backup"));
     let result = loop {
         tokio::select! {

@@ -14,7 +14,7 @@ use std::time::Duration;
 use client::Client;
 
 use super::{Action, Command, Invocation, Session, endpoint, say};
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Result};
 use crate::flags::{Flag, Parsed};
 use crate::go::quote;
 use crate::output::out;
@@ -75,7 +75,7 @@ const DEVIATION_MAX: f64 = 0.1;
 
 /// The parameters of a workload: puts per second for `perf`, number of keys for `datascale`, number of
 /// clients.
-fn workload(name: &str) -> Outcome<(u32, u64, usize)> {
+fn workload(name: &str) -> Result<(u32, u64, usize)> {
     match name {
         "s" | "small" => Ok((150, 10_000, 50)),
         "m" | "medium" => Ok((1000, 100_000, 200)),
@@ -85,7 +85,7 @@ fn workload(name: &str) -> Outcome<(u32, u64, usize)> {
     }
 }
 
-async fn perf(invocation: Invocation) -> Outcome {
+async fn perf(invocation: Invocation) -> Result {
     let (rate, _, clients) = workload(invocation.parsed.get("load").unwrap_or("s"))?;
     let (session, parsed) = invocation.session()?;
     let prefix = parsed.get("prefix").unwrap_or("/etcdctl-check-perf/").to_owned();
@@ -149,7 +149,7 @@ fn too_many_errors(report: &Report) -> String {
     ["FAIL: too many errors".to_owned()].into_iter().chain(each).collect()
 }
 
-async fn datascale(invocation: Invocation) -> Outcome {
+async fn datascale(invocation: Invocation) -> Result {
     let (_, keys, clients) = workload(invocation.parsed.get("load").unwrap_or("s"))?;
     let (session, parsed) = invocation.session()?;
     let prefix = parsed.get("prefix").unwrap_or("/etcdctl-check-datascale/").to_owned();
@@ -185,7 +185,7 @@ async fn datascale(invocation: Invocation) -> Outcome {
     say(format!("PASS: Approximate system memory used : {mebibytes:.2} MB."))
 }
 
-async fn resident_bytes(host: &str, tls: Option<tls::Settings>, when: &str) -> Outcome<f64> {
+async fn resident_bytes(host: &str, tls: Option<tls::Settings>, when: &str) -> Result<f64> {
     match memory::resident_bytes(host, tls).await {
         Ok(bytes) => Ok(bytes),
         Err(why) => {
@@ -198,7 +198,7 @@ async fn resident_bytes(host: &str, tls: Option<tls::Settings>, when: &str) -> O
 }
 
 /// Fails if the prefix has keys: they are not part of the check, which would delete them.
-async fn refuse_keys(client: &Client, prefix: &str, around_command: &str) -> Outcome {
+async fn refuse_keys(client: &Client, prefix: &str, around_command: &str) -> Result {
     let found = client.get(prefix.to_owned()).prefix().limit(1).await?;
     if found.kvs.is_empty() {
         return Ok(());
@@ -213,8 +213,8 @@ async fn refuse_keys(client: &Client, prefix: &str, around_command: &str) -> Out
 async fn unless_interrupted<T>(
     signals: &mut Signals,
     prefix: &str,
-    work: impl Future<Output = Outcome<T>>,
-) -> Outcome<T> {
+    work: impl Future<Output = Result<T>>,
+) -> Result<T> {
     tokio::select! {
         done = work => done,
         () = signals.next() => Err(interrupted(prefix)),
@@ -241,7 +241,7 @@ async fn delete_keys(client: &Client, prefix: &str) -> client::Result<()> {
     }
 }
 
-async fn tidy_up(session: &Session, client: &Client, parsed: &Parsed) -> Outcome {
+async fn tidy_up(session: &Session, client: &Client, parsed: &Parsed) -> Result {
     if parsed.on("auto-compact") {
         let now = client.get("compact").await?.header.map_or(0, |header| header.revision);
         say(format!("Compacting with revision {now}"))?;

@@ -1,7 +1,7 @@
 //! `compaction`.
 
 use super::{Command, Invocation, say};
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Result};
 use crate::flags::Flag;
 use crate::go;
 
@@ -14,7 +14,7 @@ pub(super) static COMMAND: Command = Command {
     action: run!(run),
 };
 
-async fn run(invocation: Invocation) -> Outcome {
+async fn run(invocation: Invocation) -> Result {
     if invocation.args().len() != 1 {
         return Err(Failure::bad_args("compaction command needs 1 argument"));
     }

@@ -3,7 +3,7 @@
 use clap_complete::Shell;
 
 use super::{Action, Command, HELP, Invocation, VERSION};
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Result};
 use crate::flags::{Flag, Kind};
 use crate::go::quote;
 use crate::output::out;
@@ -16,7 +16,7 @@ pub static COMMAND: Command = Command::new(
 )
 .long("For bash: source <(etcd-rs-ctl completion bash), and likewise for the other shells.");
 
-fn run(invocation: &Invocation) -> Outcome {
+fn run(invocation: &Invocation) -> Result {
     let program = crate::program::started_as();
     let [shell] = invocation.args() else {
         let count = invocation.args().len();

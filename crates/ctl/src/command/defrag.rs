@@ -3,7 +3,7 @@
 use tokio::time::Instant;
 
 use super::{Command, Invocation, endpoint, say};
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Result};
 use crate::flags::Flag;
 use crate::go;
 use crate::output::err_line;
@@ -12,7 +12,7 @@ pub(super) static COMMAND: Command =
     Command::new("defrag", "", "Defragments the members at --endpoints to free disk space", run!(run))
         .flags(&[Flag::bool("cluster", "use the endpoints of all members of the cluster")]);
 
-async fn run(invocation: Invocation) -> Outcome {
+async fn run(invocation: Invocation) -> Result {
     let (session, parsed) = invocation.session()?;
     let mut failed = false;
     for endpoint in endpoint::endpoints(&session, parsed.on("cluster")).await? {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use client::Delete;
 
 use super::{Command, Invocation, get};
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Result};
 use crate::flags::{Flag, Parsed};
 use crate::go::quote;
 use crate::output::err_line;
@@ -27,7 +27,7 @@ pub(super) static COMMAND: Command = Command::new(
     Flag::bool("range", "delete the range without the 2-second delay"),
 ]);
 
-async fn run(invocation: Invocation) -> Outcome {
+async fn run(invocation: Invocation) -> Result {
     let request = request(&invocation.parsed)?;
     give_grace(&invocation.parsed).await;
     let (session, client) = invocation.connect().await?;
@@ -36,7 +36,7 @@ async fn run(invocation: Invocation) -> Outcome {
 }
 
 /// Builds the request of a `del` command, which may be part of a transaction.
-pub(super) fn request(parsed: &Parsed) -> Outcome<Delete> {
+pub(super) fn request(parsed: &Parsed) -> Result<Delete> {
     let (key, range_end) = match parsed.positionals.as_slice() {
         [key] => (key, None),
         [key, range_end] => (key, Some(range_end)),

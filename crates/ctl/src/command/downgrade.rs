@@ -3,7 +3,7 @@
 use api::etcdserverpb::downgrade_request::DowngradeAction;
 
 use super::{Action, Command, Invocation};
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Result};
 use crate::printer::Answer;
 
 pub(super) static COMMAND: Command = Command::new(
@@ -38,7 +38,7 @@ static CANCEL: Command = Command::new(
     Action::Run(|invocation| Box::pin(ask(String::new(), DowngradeAction::Cancel, invocation))),
 );
 
-fn target(invocation: &Invocation) -> Outcome<String> {
+fn target(invocation: &Invocation) -> Result<String> {
     match invocation.args() {
         [] => Err(Failure::bad_args("TARGET_VERSION not provided")),
         [version] if version.is_empty() => Err(Failure::bad_args("target version not provided")),
@@ -47,7 +47,7 @@ fn target(invocation: &Invocation) -> Outcome<String> {
     }
 }
 
-async fn ask(version: String, action: DowngradeAction, invocation: Invocation) -> Outcome {
+async fn ask(version: String, action: DowngradeAction, invocation: Invocation) -> Result {
     let (session, client) = invocation.connect().await?;
     let response = session.within(client.downgrade(action, version)).await?;
     let name = match action {

@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 
 use super::get::pages_of;
 use super::{Command, Invocation, Session};
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Result};
 use crate::flags::Flag;
 use crate::go;
 use crate::output::out;
@@ -60,7 +60,7 @@ pub(super) static COMMAND: Command = Command {
     action: run!(run),
 };
 
-async fn run(invocation: Invocation) -> Outcome {
+async fn run(invocation: Invocation) -> Result {
     let request = UsageRequest { limit: PAGE, ..request(&invocation, "du")? };
     let with_keys = invocation.parsed.on("all");
     let mut with_history = !invocation.parsed.on("current");
@@ -100,7 +100,7 @@ async fn has_kubernetes(session: &Session, client: &Client, prefix: &[u8]) -> bo
 }
 
 /// Whether the output format is JSON. The only other supported format is the simple one.
-pub(super) fn is_json(session: &Session, command: &str) -> Outcome<bool> {
+pub(super) fn is_json(session: &Session, command: &str) -> Result<bool> {
     match session.format() {
         Format::Simple => Ok(false),
         Format::Json => Ok(true),
@@ -111,7 +111,7 @@ pub(super) fn is_json(session: &Session, command: &str) -> Outcome<bool> {
 }
 
 /// The prefix, separator and depth of a command line.
-pub(super) fn request(invocation: &Invocation, command: &str) -> Outcome<UsageRequest> {
+pub(super) fn request(invocation: &Invocation, command: &str) -> Result<UsageRequest> {
     let prefix = match invocation.args() {
         [] => Vec::new(),
         [prefix] => prefix.clone(),

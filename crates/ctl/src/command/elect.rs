@@ -2,7 +2,7 @@
 
 use super::any_member::AnyMember;
 use super::{Command, Invocation};
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Result};
 use crate::flags::Flag;
 use crate::printer::Answer;
 use crate::signals::Signals;
@@ -19,7 +19,7 @@ pub(super) static COMMAND: Command = Command {
     action: run!(elect),
 };
 
-async fn elect(invocation: Invocation) -> Outcome {
+async fn elect(invocation: Invocation) -> Result {
     let listen = invocation.parsed.on("listen");
     match (invocation.args().len(), listen) {
         (1, true) => observe(invocation).await,
@@ -32,7 +32,7 @@ async fn elect(invocation: Invocation) -> Outcome {
     }
 }
 
-async fn observe(invocation: Invocation) -> Outcome {
+async fn observe(invocation: Invocation) -> Result {
     let name = invocation.args()[0].clone();
     let (session, client) = invocation.connect().await?;
     let mut signals = Signals::listen()?;
@@ -49,7 +49,7 @@ async fn observe(invocation: Invocation) -> Outcome {
     }
 }
 
-async fn campaign(invocation: Invocation) -> Outcome {
+async fn campaign(invocation: Invocation) -> Result {
     let (name, proposal) = (invocation.args()[0].clone(), invocation.args()[1].clone());
     let (session, client) = invocation.connect().await?;
     let cluster = AnyMember { session: &session, client: &client };
@@ -79,7 +79,7 @@ async fn lead(
     cluster: AnyMember<'_>,
     election: &client::Session,
     leadership: &client::Leadership<'_>,
-) -> Outcome {
+) -> Result {
     cluster.session.print(&Answer::Get(&cluster.get(&leadership.key()).await?))?;
     drop(election.lost().await);
     Err(Failure::error("elect: session expired"))

@@ -8,7 +8,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::{Action, Command, Invocation, Session};
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Result};
 use crate::flags::Flag;
 use crate::go::printable;
 use crate::output::{err_line, out};
@@ -40,7 +40,7 @@ static HASH_KV: Command =
         .flags(&[Flag::int("rev", "hash the history up to this revision (0: latest)")]);
 
 /// The endpoints to query: the endpoints in the global flags, or with `cluster` the client URLs of all members.
-pub(super) async fn endpoints(session: &Session, cluster: bool) -> Outcome<Vec<String>> {
+pub(super) async fn endpoints(session: &Session, cluster: bool) -> Result<Vec<String>> {
     if !cluster {
         return session.globals.endpoints().await;
     }
@@ -51,7 +51,7 @@ pub(super) async fn endpoints(session: &Session, cluster: bool) -> Outcome<Vec<S
     Ok(response.members.into_iter().flat_map(|member| member.client_ur_ls).collect())
 }
 
-async fn health(invocation: Invocation) -> Outcome {
+async fn health(invocation: Invocation) -> Result {
     let (session, parsed) = invocation.session()?;
     let session = Arc::new(session);
     let mut checks = JoinSet::new();
@@ -114,7 +114,7 @@ fn active_alarms(response: &AlarmResponse) -> Option<String> {
     Some(format!("Active Alarm(s): {}", names.collect::<String>()))
 }
 
-async fn status(invocation: Invocation) -> Outcome {
+async fn status(invocation: Invocation) -> Result {
     let (session, parsed) = invocation.session()?;
     let (mut found, mut builds) = (Vec::new(), Vec::new());
     let mut failed = false;
@@ -147,7 +147,7 @@ async fn build(session: &Session, client: &Client) -> Option<String> {
     Some(printable(format!("{} ({})", build.version, build.git_sha).as_bytes()))
 }
 
-async fn hash_kv(invocation: Invocation) -> Outcome {
+async fn hash_kv(invocation: Invocation) -> Result {
     let (session, parsed) = invocation.session()?;
     let mut found = Vec::new();
     let mut last_error = None;

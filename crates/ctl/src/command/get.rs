@@ -8,7 +8,7 @@ use api::etcdserverpb::RangeResponse;
 use client::{Client, Get, Pages, SortOrder, SortTarget};
 
 use super::{Command, Invocation, Session};
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Result};
 use crate::flags::{Flag, Parsed};
 use crate::output::out;
 use crate::printer::{Answer, Format, Printer};
@@ -36,7 +36,7 @@ pub(super) static COMMAND: Command =
         Flag::bool("stream", "receive a large response as a stream"),
     ]);
 
-async fn run(invocation: Invocation) -> Outcome {
+async fn run(invocation: Invocation) -> Result {
     let request = request(&invocation.parsed)?;
     let (session, parsed) = invocation.session()?;
     let client = session.connect().await?;
@@ -72,7 +72,7 @@ pub(super) fn pages_of(client: &Client, prefix: &[u8], revision: i64) -> Pages {
     client.get(prefix.to_vec()).prefix().revision(revision).pages(32).byte_budget(Pages::BYTE_BUDGET)
 }
 
-async fn next(session: &Session, rest: &mut Option<Pages>) -> Outcome<Option<RangeResponse>> {
+async fn next(session: &Session, rest: &mut Option<Pages>) -> Result<Option<RangeResponse>> {
     match rest {
         Some(pages) => Ok(session.next_page(pages).await?),
         None => Ok(None),
@@ -85,7 +85,7 @@ async fn print_pages(
     printer: Printer,
     first: RangeResponse,
     mut rest: Option<Pages>,
-) -> Outcome {
+) -> Result {
     out(printer.print_page_first(&first))?;
     let mut more = first.more;
     while let Some(page) = next(session, &mut rest).await? {
@@ -100,7 +100,7 @@ async fn print_whole(
     printer: Printer,
     mut whole: RangeResponse,
     mut rest: Option<Pages>,
-) -> Outcome {
+) -> Result {
     while let Some(page) = next(session, &mut rest).await? {
         whole.kvs.extend(page.kvs);
         whole.more = false;
@@ -109,7 +109,7 @@ async fn print_whole(
 }
 
 /// Builds the request of a `get` command, which may be part of a transaction.
-pub(super) fn request(parsed: &Parsed) -> Outcome<Get> {
+pub(super) fn request(parsed: &Parsed) -> Result<Get> {
     let (Some(key), range_end) = (parsed.positionals.first(), parsed.positionals.get(1)) else {
         return Err(Failure::bad_args(
             "get command needs one argument as key and an optional argument as range_end",
@@ -150,7 +150,7 @@ pub(super) fn request(parsed: &Parsed) -> Outcome<Get> {
 }
 
 /// Rejects two mutually exclusive flags.
-pub(super) fn exclude(both: bool, one: &str, other: &str) -> Outcome {
+pub(super) fn exclude(both: bool, one: &str, other: &str) -> Result {
     if both {
         return Err(Failure::bad_args(format!(
             "`{one}` and `{other}` cannot be set at the same time, choose one"
@@ -163,7 +163,7 @@ fn positive(parsed: &Parsed, name: &str) -> i64 {
     parsed.int(name).max(0)
 }
 
-fn sorted(get: Get, parsed: &Parsed) -> Outcome<Get> {
+fn sorted(get: Get, parsed: &Parsed) -> Result<Get> {
     let (order, target) = (parsed.get("order").unwrap_or(""), parsed.get("sort-by").unwrap_or(""));
     let wanted = match order.to_ascii_uppercase().as_str() {
         "" => SortOrder::None,
@@ -185,7 +185,7 @@ fn sorted(get: Get, parsed: &Parsed) -> Outcome<Get> {
     Ok(get.sort(by, asked))
 }
 
-fn bounded(get: Get, parsed: &Parsed) -> Outcome<Get> {
+fn bounded(get: Get, parsed: &Parsed) -> Result<Get> {
     let check = |what: &str, min: i64, max: i64| {
         if min > 0 && max > 0 && min > max {
             return Err(Failure::bad_feature(format!("getMin{what}Rev(={min}) > getMax{what}Rev(={max})")));

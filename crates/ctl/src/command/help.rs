@@ -4,7 +4,7 @@
 //! listed by `options`. After an invalid flag, the part from `Usage:` on is printed.
 
 use super::{Action, Command, Invocation, flags_of, inherited, words};
-use crate::failure::Outcome;
+use crate::failure::Result;
 use crate::flags::{Flag, Kind};
 use crate::global;
 use crate::go::quote;
@@ -60,7 +60,7 @@ const GROUPS: &[(&str, &[&str])] = &[
     ("Utility commands", &["check", "completion", "help", "make-mirror", "options", "version"]),
 ];
 
-fn run(invocation: &Invocation) -> Outcome {
+fn run(invocation: &Invocation) -> Result {
     match super::find(invocation.path[0], invocation.args().to_vec()) {
         Ok((path, _)) => Ok(out(text(&path))?),
         Err(_) => {

@@ -10,7 +10,7 @@ use api::mvccpb::{Event, KeyValue};
 use client::LeaseId;
 
 use super::{Command, Invocation, Session};
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Result};
 use crate::flags::Flag;
 use crate::go::{printable_lines, quote};
 use crate::kubernetes;
@@ -38,7 +38,7 @@ pub(super) static COMMAND: Command = Command {
     action: run!(run),
 };
 
-async fn run(invocation: Invocation) -> Outcome {
+async fn run(invocation: Invocation) -> Result {
     let [key] = invocation.args() else {
         return Err(Failure::bad_args("history command requires one key as its argument"));
     };
@@ -98,7 +98,7 @@ pub(super) fn value(event: &Event) -> Option<KeyValue> {
     event.kv.clone().filter(|_| event.r#type() == EventType::Put)
 }
 
-fn print(session: &Session, history: &History, diff: bool) -> Outcome {
+fn print(session: &Session, history: &History, diff: bool) -> Result {
     let printer = Printer { values_only: true, ..session.printer() };
     let mut before = history.before.clone();
     for event in &history.events {

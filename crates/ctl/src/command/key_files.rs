@@ -19,7 +19,7 @@ pub(super) use export::COMMAND as EXPORT;
 pub(super) use import::COMMAND as IMPORT;
 
 use super::Session;
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Result};
 use crate::go;
 
 /// A key with its value, as a file has it.
@@ -38,7 +38,7 @@ fn file_error(path: &Path) -> impl Fn(io::Error) -> Failure {
     move |error| Failure::error(format!("{}: {}", path.display(), go::os_error(&error)))
 }
 
-async fn next_page(session: &Session, client: &Client, pages: &mut Pages) -> Outcome<Option<Vec<KeyValue>>> {
+async fn next_page(session: &Session, client: &Client, pages: &mut Pages) -> Result<Option<Vec<KeyValue>>> {
     let page = session.while_responding(client, "reading", pages.next()).await.map_err(read_error)?;
     Ok(page.map(|page| page.kvs))
 }

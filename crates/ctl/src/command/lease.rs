@@ -3,7 +3,7 @@
 use client::{Client, Code, Error, LeaseId};
 
 use super::{Action, Command, Invocation, Session, say};
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Result};
 use crate::flags::Flag;
 use crate::go;
 use crate::printer::{Answer, Format, ShowKeys};
@@ -39,7 +39,7 @@ static KEEP_ALIVE: Command = Command::new(
 )
 .flags(&[Flag::bool("once", "renew the lease once and exit")]);
 
-async fn grant(invocation: Invocation) -> Outcome {
+async fn grant(invocation: Invocation) -> Result {
     let text = only_argument(&invocation, "lease grant command needs TTL argument")?;
     let ttl = go::parse_int(&text, 10).map_err(|why| Failure::bad_args(format!("bad TTL ({why})")))?;
     let (session, client) = invocation.connect().await?;
@@ -50,7 +50,7 @@ async fn grant(invocation: Invocation) -> Outcome {
     session.print(&Answer::LeaseGrant(&response))
 }
 
-async fn revoke(invocation: Invocation) -> Outcome {
+async fn revoke(invocation: Invocation) -> Result {
     let id = lease_id(&invocation, "lease revoke command needs 1 argument")?;
     let (session, client) = invocation.connect().await?;
     let response = session
@@ -60,7 +60,7 @@ async fn revoke(invocation: Invocation) -> Outcome {
     session.print(&Answer::LeaseRevoke(&response, id.get()))
 }
 
-async fn time_to_live(invocation: Invocation) -> Outcome {
+async fn time_to_live(invocation: Invocation) -> Result {
     let id = lease_id(&invocation, "lease timetolive command needs lease ID as argument")?;
     let (session, parsed) = invocation.session()?;
     let client = session.connect().await?;
@@ -70,13 +70,13 @@ async fn time_to_live(invocation: Invocation) -> Outcome {
     session.print(&Answer::LeaseTimeToLive(&response, keys))
 }
 
-async fn list(invocation: Invocation) -> Outcome {
+async fn list(invocation: Invocation) -> Result {
     let (session, client) = invocation.connect().await?;
     let response = client.leases().await.map_err(Failure::bad_connection)?;
     session.print(&Answer::LeaseList(&response))
 }
 
-async fn keep_alive(invocation: Invocation) -> Outcome {
+async fn keep_alive(invocation: Invocation) -> Result {
     let id = lease_id(&invocation, "lease keep-alive command needs lease ID as argument")?;
     let (session, parsed) = invocation.session()?;
     let client = session.connect().await?;
@@ -87,7 +87,7 @@ async fn keep_alive(invocation: Invocation) -> Outcome {
     keep(&session, &client, id).await
 }
 
-async fn keep(session: &Session, client: &Client, id: LeaseId) -> Outcome {
+async fn keep(session: &Session, client: &Client, id: LeaseId) -> Result {
     let mut keeper = client.lease_keep_alive(id);
     while let Some(renewal) = keeper.next().await {
         match renewal {
@@ -111,14 +111,14 @@ async fn keep(session: &Session, client: &Client, id: LeaseId) -> Outcome {
     }
 }
 
-fn only_argument(invocation: &Invocation, otherwise: &str) -> Outcome<String> {
+fn only_argument(invocation: &Invocation, otherwise: &str) -> Result<String> {
     match invocation.args().len() {
         1 => Ok(invocation.text(0)),
         _ => Err(Failure::bad_args(otherwise)),
     }
 }
 
-fn lease_id(invocation: &Invocation, otherwise: &str) -> Outcome<LeaseId> {
+fn lease_id(invocation: &Invocation, otherwise: &str) -> Result<LeaseId> {
     let text = only_argument(invocation, otherwise)?;
     go::parse_int(&text, 16)
         .map(LeaseId::new)

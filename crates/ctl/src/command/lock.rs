@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use self::process_tree::ProcessTree;
 use super::any_member::AnyMember;
 use super::{Command, Invocation};
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Result};
 use crate::flags::{Flag, Kind};
 use crate::go;
 use crate::printer::Answer;
@@ -36,7 +36,7 @@ pub(super) static COMMAND: Command = Command {
     action: run!(lock),
 };
 
-async fn lock(invocation: Invocation) -> Outcome {
+async fn lock(invocation: Invocation) -> Result {
     let Some((name, command)) = invocation.args().split_first() else {
         return Err(Failure::bad_args("lock takes a lock name argument and an optional command to execute"));
     };
@@ -146,7 +146,7 @@ async fn stop(tree: ProcessTree, reason: &str) -> Failure {
 }
 
 /// Fails unless the lock has been held since it was acquired.
-fn expect_held(found: &client::Result<RangeResponse>, lock: &client::Lock) -> Outcome {
+fn expect_held(found: &client::Result<RangeResponse>, lock: &client::Lock) -> Result {
     match found {
         Ok(found) if found.kvs.iter().any(|kv| kv.create_revision == lock.revision()) => Ok(()),
         Ok(_) => Err(Failure::error("the command has ended, but the lock was lost while it ran")),
@@ -157,7 +157,7 @@ fn expect_held(found: &client::Result<RangeResponse>, lock: &client::Lock) -> Ou
 }
 
 /// Prints the key of the lock, and returns when the lock is lost.
-async fn hold(cluster: AnyMember<'_>, lock_session: &client::Session, lock: &client::Lock) -> Outcome {
+async fn hold(cluster: AnyMember<'_>, lock_session: &client::Session, lock: &client::Lock) -> Result {
     let held = cluster.get(&lock.key()).await?;
     if held.kvs.is_empty() {
         return Err(Failure::error("lock lost on init"));
@@ -168,7 +168,7 @@ async fn hold(cluster: AnyMember<'_>, lock_session: &client::Session, lock: &cli
 }
 
 /// Starts the command. SIGINT is ignored while it runs: the terminal sends it to the command, too.
-fn spawn(command: &[Vec<u8>], lock: &client::Lock) -> Outcome<ProcessTree> {
+fn spawn(command: &[Vec<u8>], lock: &client::Lock) -> Result<ProcessTree> {
     let words: Vec<std::ffi::OsString> = command.iter().map(|word| super::os_string(word)).collect();
     let mut process = Process::new(&words[0]);
     process.args(&words[1..]).stdin(Stdio::null());

@@ -12,7 +12,7 @@ use serde_json::json;
 use self::page_size::{PageSize, SMALL};
 use super::du::{SEPARATOR, is_json, request};
 use super::{Command, Invocation};
-use crate::failure::Outcome;
+use crate::failure::Result;
 use crate::flags::Flag;
 use crate::go::printable;
 use crate::output::out;
@@ -25,7 +25,7 @@ pub(super) static COMMAND: Command =
         )
         .flags(&[Flag::string("separator", SEPARATOR, "the text that ends a level")]);
 
-async fn run(invocation: Invocation) -> Outcome {
+async fn run(invocation: Invocation) -> Result {
     let UsageRequest { prefix, separator, .. } = request(&invocation, "ls")?;
     let (session, _) = invocation.session()?;
     let is_json = is_json(&session, "ls")?;

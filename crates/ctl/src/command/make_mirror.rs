@@ -16,7 +16,7 @@ use client::{Client, TlsOptions};
 use tokio::time::{Instant, interval_at};
 
 use super::{Command, Invocation, Session, get, say};
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Result};
 use crate::flags::{Flag, Kind, Parsed};
 use crate::global;
 use crate::output::err_line;
@@ -88,7 +88,7 @@ impl Tally {
     }
 }
 
-async fn run(invocation: Invocation) -> Outcome {
+async fn run(invocation: Invocation) -> Result {
     let [endpoint] = invocation.args() else {
         return Err(Failure::bad_args("make-mirror takes one destination argument"));
     };
@@ -128,7 +128,7 @@ fn shell_word(prefix: &str) -> String {
 }
 
 /// Runs `work`, and meanwhile prints the number of changes and shows the progress.
-async fn shown(tally: &Tally, work: impl Future<Output = Outcome>) -> Outcome {
+async fn shown(tally: &Tally, work: impl Future<Output = Result>) -> Result {
     tokio::pin!(work);
     let mut reports = interval_at(Instant::now() + REPORT_INTERVAL, REPORT_INTERVAL);
     let mut progress = Progress::new();
@@ -145,7 +145,7 @@ async fn shown(tally: &Tally, work: impl Future<Output = Outcome>) -> Outcome {
 }
 
 /// Mirrors until a permanent error.
-async fn mirror(source: &Client, destination: &Destination<'_>, plan: &MirrorPlan) -> Outcome {
+async fn mirror(source: &Client, destination: &Destination<'_>, plan: &MirrorPlan) -> Result {
     let mut next = plan.revision;
     if next == 0 {
         next = copy::everything(source, destination, &plan.prefix).await? + 1;
@@ -161,7 +161,7 @@ async fn mirror(source: &Client, destination: &Destination<'_>, plan: &MirrorPla
 }
 
 impl MirrorPlan {
-    fn new(parsed: &Parsed) -> Outcome<Self> {
+    fn new(parsed: &Parsed) -> Result<Self> {
         let text = |name| parsed.get(name).unwrap_or_default().to_owned();
         let (prefix, mut dest_prefix) = (text("prefix"), text("dest-prefix"));
         let removed = parsed.on("no-dest-prefix");
@@ -178,7 +178,7 @@ impl MirrorPlan {
 }
 
 /// Connects to the destination, with the timeouts and limits of the source.
-async fn destination(session: &Session, parsed: &Parsed, endpoint: String) -> Outcome<Client> {
+async fn destination(session: &Session, parsed: &Parsed, endpoint: String) -> Result<Client> {
     let text = |name| parsed.get(name).unwrap_or_default();
     let credentials =
         global::credentials(text("dest-user"), text("dest-password"), "Destination Password: ")?;

@@ -6,7 +6,7 @@ use api::MemberId;
 use api::etcdserverpb::MemberAddResponse;
 
 use super::{Action, Command, Invocation, say};
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Result};
 use crate::flags::Flag;
 use crate::go::{self, quote};
 use crate::printer::{Answer, Format};
@@ -52,7 +52,7 @@ static LIST: Command = Command {
     action: run!(list),
 };
 
-async fn list(invocation: Invocation) -> Outcome {
+async fn list(invocation: Invocation) -> Result {
     let serializable = match invocation.parsed.get("consistency").unwrap_or("l") {
         "l" => false,
         "s" => true,
@@ -68,7 +68,7 @@ async fn list(invocation: Invocation) -> Outcome {
     session.print(&Answer::Members(&response))
 }
 
-async fn add(invocation: Invocation) -> Outcome {
+async fn add(invocation: Invocation) -> Result {
     let name = match invocation.args().len() {
         0 => return Err(Failure::bad_args("member name not provided")),
         1 => invocation.text(0),
@@ -91,7 +91,7 @@ async fn add(invocation: Invocation) -> Outcome {
 }
 
 /// Prints the environment variables for starting the new member.
-fn print_environment(response: &MemberAddResponse, name: &str, typed: &str) -> Outcome {
+fn print_environment(response: &MemberAddResponse, name: &str, typed: &str) -> Result {
     let new = response.member.as_ref().map_or(0, |member| member.id);
     let mut cluster = Vec::new();
     for member in &response.members {
@@ -106,14 +106,14 @@ fn print_environment(response: &MemberAddResponse, name: &str, typed: &str) -> O
     say("ETCD_INITIAL_CLUSTER_STATE=\"existing\"")
 }
 
-async fn remove(invocation: Invocation) -> Outcome {
+async fn remove(invocation: Invocation) -> Result {
     let member = member_id(&invocation)?;
     let (session, client) = invocation.connect().await?;
     let response = session.within(client.member_remove(member)).await?;
     session.print(&Answer::MemberRemove(&response, member))
 }
 
-async fn update(invocation: Invocation) -> Outcome {
+async fn update(invocation: Invocation) -> Result {
     let member = member_id(&invocation)?;
     let typed = typed_urls(&invocation)?;
     let (session, client) = invocation.connect().await?;
@@ -121,7 +121,7 @@ async fn update(invocation: Invocation) -> Outcome {
     session.print(&Answer::MemberUpdate(&response, member))
 }
 
-async fn promote(invocation: Invocation) -> Outcome {
+async fn promote(invocation: Invocation) -> Result {
     let member = member_id(&invocation)?;
     let (session, client) = invocation.connect().await?;
     let response = session.within(client.member_promote(member)).await?;
@@ -134,7 +134,7 @@ fn too_many(args: impl Iterator<Item = String>) -> Failure {
     Failure::bad_args(format!("too many arguments{hints}"))
 }
 
-fn member_id(invocation: &Invocation) -> Outcome<MemberId> {
+fn member_id(invocation: &Invocation) -> Result<MemberId> {
     if invocation.args().len() != 1 {
         return Err(Failure::bad_args("member ID is not provided"));
     }
@@ -144,7 +144,7 @@ fn member_id(invocation: &Invocation) -> Outcome<MemberId> {
 }
 
 /// The value of `--peer-urls`, unparsed.
-fn typed_urls(invocation: &Invocation) -> Outcome<String> {
+fn typed_urls(invocation: &Invocation) -> Result<String> {
     match invocation.parsed.get("peer-urls") {
         None | Some("") => Err(Failure::bad_args("member peer urls not provided")),
         Some(urls) => Ok(urls.to_owned()),
@@ -152,7 +152,7 @@ fn typed_urls(invocation: &Invocation) -> Outcome<String> {
 }
 
 /// Splits the list and rejects invalid URLs before the request, as etcd's client does.
-fn peer_urls(typed: &str) -> Outcome<Vec<String>> {
+fn peer_urls(typed: &str) -> Result<Vec<String>> {
     typed
         .split(',')
         .map(|url| {

@@ -4,7 +4,7 @@ use api::MemberId;
 use client::Client;
 
 use super::{Command, Invocation, Session};
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Result};
 use crate::go;
 use crate::printer::Answer;
 
@@ -16,7 +16,7 @@ pub(super) static COMMAND: Command = Command::new(
 )
 .long("--endpoints must include the leader.");
 
-async fn move_leader(invocation: Invocation) -> Outcome {
+async fn move_leader(invocation: Invocation) -> Result {
     if invocation.args().len() != 1 {
         return Err(Failure::bad_args("move-leader command needs 1 argument"));
     }
@@ -35,7 +35,7 @@ async fn move_leader(invocation: Invocation) -> Outcome {
 }
 
 /// A client connected only to the leader, and the ID of the leader.
-async fn leader(session: &Session) -> Outcome<(Client, MemberId)> {
+async fn leader(session: &Session) -> Result<(Client, MemberId)> {
     let all = session.connect().await?;
     for endpoint in all.endpoints() {
         let client = session.globals.connect_to(vec![endpoint.clone()]).await?;

@@ -5,7 +5,7 @@ use std::io::Read;
 use client::{LeaseId, Put};
 
 use super::{Command, Invocation};
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Result};
 use crate::flags::{Flag, Parsed};
 use crate::go;
 use crate::printer::Answer;
@@ -35,7 +35,7 @@ pub(super) static COMMAND: Command = Command {
     action: run!(run),
 };
 
-async fn run(invocation: Invocation) -> Outcome {
+async fn run(invocation: Invocation) -> Result {
     let request = request(&invocation.parsed, read_stdin)?;
     let (session, client) = invocation.connect().await?;
     let response = session.within(request.on(&client)).await?;
@@ -53,7 +53,7 @@ fn read_stdin() -> Vec<u8> {
 
 /// Builds the request of a `put` command, which may be part of a transaction. Calls `stdin` for the value if
 /// it is not an argument.
-pub(super) fn request(parsed: &Parsed, stdin: impl FnOnce() -> Vec<u8>) -> Outcome<Put> {
+pub(super) fn request(parsed: &Parsed, stdin: impl FnOnce() -> Vec<u8>) -> Result<Put> {
     let missing = || Failure::bad_args("put command needs 1 argument and input from stdin or 2 arguments");
     let key = parsed.positionals.first().ok_or_else(missing)?;
     // etcdctl ignores further arguments, and so stores only the first word of an unquoted value.

@@ -3,7 +3,7 @@
 use api::etcdrs::v1::{Limits, Quota};
 
 use super::{Action, Command, Invocation};
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Result};
 use crate::flags::Flag;
 use crate::go::printable;
 use crate::printer::Answer;
@@ -46,7 +46,7 @@ static LIST: Command = Command::new("list", "", "Lists the quotas and their usag
 
 static REMOVE: Command = Command::new("remove", "<prefix>", "Removes the quota of a prefix", run!(remove));
 
-async fn set(invocation: Invocation) -> Outcome {
+async fn set(invocation: Invocation) -> Result {
     let limits = parse(&invocation)?;
     let name = name(&invocation);
     let (session, client) = invocation.connect().await?;
@@ -60,7 +60,7 @@ fn name(invocation: &Invocation) -> String {
     prefix.map_or_else(|| "all keys".to_owned(), |prefix| printable(prefix))
 }
 
-fn parse(invocation: &Invocation) -> Outcome<Limits> {
+fn parse(invocation: &Invocation) -> Result<Limits> {
     let Some((prefix, size)) = invocation.args().split_first() else {
         return Err(Failure::bad_args("quota set command needs a prefix and a size"));
     };
@@ -76,14 +76,14 @@ fn parse(invocation: &Invocation) -> Outcome<Limits> {
 }
 
 /// Reads a size such as `512MiB`, `1.5 GB` or `1048576`.
-fn bytes(text: &str) -> Outcome<i64> {
+fn bytes(text: &str) -> Result<i64> {
     let bytes = parse_size::parse_size(text).ok().and_then(|bytes| i64::try_from(bytes).ok());
     bytes.filter(|bytes| *bytes > 0).ok_or_else(|| {
         Failure::bad_args(format!("{text:?} is not a size; write for example 512MiB, 1.5GB or 1048576"))
     })
 }
 
-async fn list(invocation: Invocation) -> Outcome {
+async fn list(invocation: Invocation) -> Result {
     if !invocation.args().is_empty() {
         return Err(Failure::bad_args("quota list command accepts no arguments"));
     }
@@ -92,7 +92,7 @@ async fn list(invocation: Invocation) -> Outcome {
     session.print(&Answer::Quotas(&response))
 }
 
-async fn remove(invocation: Invocation) -> Outcome {
+async fn remove(invocation: Invocation) -> Result {
     let [prefix] = invocation.args() else {
         return Err(Failure::bad_args("quota remove command needs a prefix"));
     };

@@ -13,7 +13,7 @@ use client::{Client, Compare, LeaseId, Put, Txn};
 use self::deletion::Scope;
 use super::history::{self, missing, value};
 use super::{Command, Invocation, Session};
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Result};
 use crate::flags::{Flag, Parsed};
 use crate::go::quote;
 use crate::output::err_line;
@@ -58,7 +58,7 @@ pub(super) static UNDELETE: Command = Command {
     action: run!(undelete),
 };
 
-async fn restore(invocation: Invocation) -> Outcome {
+async fn restore(invocation: Invocation) -> Result {
     let [key] = invocation.args() else {
         return Err(Failure::bad_args("restore command requires one key as its argument"));
     };
@@ -91,7 +91,7 @@ async fn restore(invocation: Invocation) -> Outcome {
     write(&session, &client, old, now.kvs.first()).await
 }
 
-async fn undelete(invocation: Invocation) -> Outcome {
+async fn undelete(invocation: Invocation) -> Result {
     let [key] = invocation.args() else {
         return Err(Failure::bad_args("undelete command requires one key as its argument"));
     };
@@ -138,7 +138,7 @@ async fn undelete(invocation: Invocation) -> Outcome {
 }
 
 /// The deletions that the flags of `undelete` select.
-fn scope(parsed: &Parsed) -> Outcome<Scope> {
+fn scope(parsed: &Parsed) -> Result<Scope> {
     match (parsed.int("rev"), parsed.is_set("since").then(|| parsed.int("since"))) {
         (..0, _) => Err(Failure::bad_args("--rev must not be negative")),
         (0, None) => Ok(Scope::Latest),
@@ -149,7 +149,7 @@ fn scope(parsed: &Parsed) -> Outcome<Scope> {
     }
 }
 
-async fn last_active(session: &Session, client: &Client, version: KeyValue) -> Outcome<KeyValue> {
+async fn last_active(session: &Session, client: &Client, version: KeyValue) -> Result<KeyValue> {
     let key = quote(&version.key);
     terminating::last_active(session, client, version).await?.ok_or_else(|| {
         Failure::error(format!(
@@ -161,7 +161,7 @@ async fn last_active(session: &Session, client: &Client, version: KeyValue) -> O
 }
 
 /// Writes an old value, unless the key has changed since it was `now`.
-async fn write(session: &Session, client: &Client, old: KeyValue, now: Option<&KeyValue>) -> Outcome {
+async fn write(session: &Session, client: &Client, old: KeyValue, now: Option<&KeyValue>) -> Result {
     let unchanged = Compare::mod_revision(old.key.clone()).equal(now.map_or(0, |kv| kv.mod_revision));
     let mut put = Put::new(old.key.clone(), old.value);
     if now.is_some() {

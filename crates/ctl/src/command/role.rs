@@ -4,7 +4,7 @@ use api::authpb::Permission;
 use api::authpb::permission::Type;
 
 use super::{Action, Command, Invocation};
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Result};
 use crate::flags::{Flag, Parsed};
 use crate::printer::{Answer, interval, prefix_end};
 
@@ -44,35 +44,35 @@ static REVOKE: Command = Command::new(
 .flags(&[PREFIX, FROM_KEY]);
 
 /// The role name, which must be the only argument.
-fn one_name(invocation: &Invocation, command: &str) -> Outcome<String> {
+fn one_name(invocation: &Invocation, command: &str) -> Result<String> {
     match invocation.args() {
         [_] => Ok(invocation.text(0)),
         _ => Err(Failure::bad_args(format!("role {command} command requires role name as its argument"))),
     }
 }
 
-async fn add(invocation: Invocation) -> Outcome {
+async fn add(invocation: Invocation) -> Result {
     let role = one_name(&invocation, "add")?;
     let (session, client) = invocation.connect().await?;
     let response = client.role_add(&role).await?;
     session.print(&Answer::AccessChanged(response.header.as_ref(), &format!("Role {role} created")))
 }
 
-async fn delete(invocation: Invocation) -> Outcome {
+async fn delete(invocation: Invocation) -> Result {
     let role = one_name(&invocation, "delete")?;
     let (session, client) = invocation.connect().await?;
     let response = client.role_delete(&role).await?;
     session.print(&Answer::AccessChanged(response.header.as_ref(), &format!("Role {role} deleted")))
 }
 
-async fn get(invocation: Invocation) -> Outcome {
+async fn get(invocation: Invocation) -> Result {
     let role = one_name(&invocation, "get")?;
     let (session, client) = invocation.connect().await?;
     let response = client.role(&role).await?;
     session.print(&Answer::Role(&response, &role))
 }
 
-async fn list(invocation: Invocation) -> Outcome {
+async fn list(invocation: Invocation) -> Result {
     if !invocation.args().is_empty() {
         return Err(Failure::bad_args("role list command requires no arguments"));
     }
@@ -81,7 +81,7 @@ async fn list(invocation: Invocation) -> Outcome {
     session.print(&Answer::Roles(&response))
 }
 
-async fn grant(invocation: Invocation) -> Outcome {
+async fn grant(invocation: Invocation) -> Result {
     if invocation.args().len() < 3 {
         return Err(Failure::bad_args(
             "role grant command requires role name, permission type, and key [endkey] as its argument",
@@ -101,7 +101,7 @@ async fn grant(invocation: Invocation) -> Outcome {
     session.print(&Answer::AccessChanged(response.header.as_ref(), &format!("Role {role} updated")))
 }
 
-async fn revoke(invocation: Invocation) -> Outcome {
+async fn revoke(invocation: Invocation) -> Result {
     if invocation.args().len() < 2 {
         return Err(Failure::bad_args(
             "role revoke-permission command requires role name and key [endkey] as its argument",
@@ -122,7 +122,7 @@ async fn revoke(invocation: Invocation) -> Outcome {
 }
 
 /// The key and range end for the given arguments and flags; the range end is empty for a single key.
-fn range(args: &[Vec<u8>], parsed: &Parsed) -> Outcome<(Vec<u8>, Vec<u8>)> {
+fn range(args: &[Vec<u8>], parsed: &Parsed) -> Result<(Vec<u8>, Vec<u8>)> {
     let (prefix, from_key) = (parsed.on("prefix"), parsed.on("from-key"));
     let key = args[0].clone();
     if prefix && from_key && (args.len() == 1 || key.is_empty()) {

@@ -7,7 +7,7 @@ use api::etcdserverpb::RangeResponse;
 use client::{Client, Error, Pages};
 
 use super::{Path, inherited};
-use crate::failure::Outcome;
+use crate::failure::Result;
 use crate::flags::Parsed;
 use crate::global::{self, Environment, Globals};
 use crate::output::{out, out_line};
@@ -40,7 +40,7 @@ impl Invocation {
 
     /// Validates the global flags together with the environment. Commands check their own arguments first, so
     /// that those errors are reported first.
-    pub fn session(mut self) -> Outcome<(Session, Parsed)> {
+    pub fn session(mut self) -> Result<(Session, Parsed)> {
         let command = self.path[self.path.len() - 1].name;
         let known: &[&str] =
             if command == "watch" { &["ETCDCTL_WATCH_KEY", "ETCDCTL_WATCH_RANGE_END"] } else { &[] };
@@ -50,7 +50,7 @@ impl Invocation {
     }
 
     /// Validates the global flags, and connects to the cluster.
-    pub async fn connect(self) -> Outcome<(Session, Client)> {
+    pub async fn connect(self) -> Result<(Session, Client)> {
         let (session, _) = self.session()?;
         let client = session.connect().await?;
         Ok((session, client))
@@ -66,7 +66,7 @@ pub struct Session {
 }
 
 impl Session {
-    pub async fn connect(&self) -> Outcome<Client> {
+    pub async fn connect(&self) -> Result<Client> {
         self.globals.connect().await
     }
 
@@ -139,7 +139,7 @@ impl Session {
         self.globals.format
     }
 
-    pub fn print(&self, answer: &Answer<'_>) -> Outcome {
+    pub fn print(&self, answer: &Answer<'_>) -> Result {
         Ok(out(self.printer().print(answer)?)?)
     }
 
@@ -159,7 +159,7 @@ async fn silence<T, F: Future<Output = client::Result<T>>>(limit: Duration, prob
 }
 
 /// Prints a line that is the same in every output format.
-pub fn say(line: impl AsRef<[u8]>) -> Outcome {
+pub fn say(line: impl AsRef<[u8]>) -> Result {
     Ok(out_line(line)?)
 }
 

@@ -8,7 +8,7 @@ use backup::times;
 use client::{Client, Code, Error};
 
 use super::{Action, Command, Invocation, Session, say};
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Result};
 use crate::flags::Flag;
 use crate::go::printable;
 use crate::output::err_line;
@@ -88,7 +88,7 @@ static FORGET: Command =
          any more. An existing fence stays until `alarm disarm --force` at the old source.",
     );
 
-async fn connect(invocation: Invocation, name: &str) -> Outcome<(Session, Client)> {
+async fn connect(invocation: Invocation, name: &str) -> Result<(Session, Client)> {
     if !invocation.args().is_empty() {
         return Err(Failure::bad_args(format!("standby {name} command accepts no arguments")));
     }
@@ -100,7 +100,7 @@ async fn call<T>(
     session: &Session,
     client: &Client,
     call: impl Future<Output = client::Result<T>>,
-) -> Outcome<T> {
+) -> Result<T> {
     let first = client.standby_status(StandbyStatusRequest { check: false, serializable: true });
     session.within(first).await.map_err(|error| match error {
         Error::Rpc { code: Code::Unimplemented, .. } => {
@@ -112,7 +112,7 @@ async fn call<T>(
     Ok(if session.globals.explicit_timeout().is_some() { session.within(call).await } else { call.await }?)
 }
 
-async fn status(invocation: Invocation) -> Outcome {
+async fn status(invocation: Invocation) -> Result {
     let (session, client) = connect(invocation, "status").await?;
     // Without a quorum the member still tells what it knows.
     let request = StandbyStatusRequest { check: true, serializable: true };
@@ -158,14 +158,14 @@ fn lines(status: &StandbyStatusResponse) -> Vec<String> {
 }
 
 /// Prints the result of a change. `texts` are those for a new role and for one that the cluster had already.
-fn print(session: &Session, response: &StandbyChangeResponse, texts: [&str; 2]) -> Outcome {
+fn print(session: &Session, response: &StandbyChangeResponse, texts: [&str; 2]) -> Result {
     match session.format() {
         Format::Json => say(json_message("etcdrs.v1.StandbyChangeResponse", response)),
         _ => say(texts[usize::from(!response.changed)].replace("{}", &response.revision.to_string())),
     }
 }
 
-async fn promote(invocation: Invocation) -> Outcome {
+async fn promote(invocation: Invocation) -> Result {
     let (force, ignore_watchers) = (invocation.parsed.on("force"), invocation.parsed.on("ignore-watchers"));
     let (session, client) = connect(invocation, "promote").await?;
     let mut obstacles = vec!["unknown".to_owned()];
@@ -190,13 +190,13 @@ async fn promote(invocation: Invocation) -> Outcome {
     print(&session, &response, ["Promoted at revision {}", "Already promoted at revision {}"])
 }
 
-async fn fence(invocation: Invocation) -> Outcome {
+async fn fence(invocation: Invocation) -> Result {
     let (session, client) = connect(invocation, "fence").await?;
     let response = call(&session, &client, client.standby_fence()).await?;
     print(&session, &response, ["Fenced at revision {}", "Already fenced at revision {}"])
 }
 
-async fn follow(invocation: Invocation) -> Outcome {
+async fn follow(invocation: Invocation) -> Result {
     let source: Vec<String> = (0..invocation.args().len()).map(|index| invocation.text(index)).collect();
     if source.is_empty() {
         return Err(Failure::bad_args("standby follow command needs the client URLs of the source"));
@@ -206,7 +206,7 @@ async fn follow(invocation: Invocation) -> Outcome {
     print(&session, &response, ["Following from revision {}", "Already following, at revision {}"])
 }
 
-async fn forget(invocation: Invocation) -> Outcome {
+async fn forget(invocation: Invocation) -> Result {
     let (session, client) = connect(invocation, "forget").await?;
     let response = call(&session, &client, client.standby_forget()).await?;
     print(&session, &response, ["Forgot the old source", "No old source is watched"])

@@ -1,13 +1,13 @@
 //! Splits the lines of transactions and interactive watches into words.
 
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Result};
 use crate::go;
 
 /// Splits a line into words: `"…"` with Go's escapes, `'…'` verbatim, or anything up to white space.
 ///
 /// etcdctl ignores an unclosed quote, and begins a new word after a closing one. Both cut a value that contains a quote, so
 /// both are errors here.
-pub(super) fn split(line: &[u8]) -> Outcome<Vec<Vec<u8>>> {
+pub(super) fn split(line: &[u8]) -> Result<Vec<Vec<u8>>> {
     let mut words = Vec::new();
     let mut rest = line.trim_ascii_start();
     while let Some(&first) = rest.first() {

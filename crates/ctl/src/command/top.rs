@@ -12,7 +12,7 @@ use client::{Client, Code, Error};
 use self::screen::{Screen, shorten};
 use super::du::{SEPARATOR, is_json, number, request};
 use super::{Command, Invocation, Session};
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Result};
 use crate::flags::Flag;
 use crate::go;
 use crate::output::{err_line, out};
@@ -56,7 +56,7 @@ pub(super) static COMMAND: Command = Command {
     action: run!(run),
 };
 
-async fn run(invocation: Invocation) -> Outcome {
+async fn run(invocation: Invocation) -> Result {
     let UsageRequest { prefix, separator, depth, .. } = request(&invocation, "top")?;
     let limit = number(&invocation, "limit", ROWS);
     let order = order(invocation.parsed.get("sort").unwrap_or_default())?.into();
@@ -114,7 +114,7 @@ async fn load(
 }
 
 /// The order that --sort names.
-fn order(name: &str) -> Outcome<Order> {
+fn order(name: &str) -> Result<Order> {
     Ok(match name {
         "" | "ops" => Order::Operations,
         "reads" => Order::Reads,

@@ -14,7 +14,7 @@ use std::io::BufRead;
 use client::{Compare, LeaseId, Op, Txn};
 
 use super::{Command, HELP, Invocation, ROOT, del, first_word, get, help, put, tokens};
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Result};
 use crate::flags::{self, Flag, Parsed};
 use crate::go;
 use crate::output::{err_line, out_line};
@@ -45,7 +45,7 @@ pub(super) static COMMAND: Command = Command {
     action: run!(run),
 };
 
-async fn run(invocation: Invocation) -> Outcome {
+async fn run(invocation: Invocation) -> Result {
     if !invocation.args().is_empty() {
         return Err(Failure::bad_args("txn command does not accept argument"));
     }
@@ -57,7 +57,7 @@ async fn run(invocation: Invocation) -> Outcome {
     session.print(&Answer::Txn(&response))
 }
 
-async fn read(interactive: bool) -> Outcome<Txn> {
+async fn read(interactive: bool) -> Result<Txn> {
     let ask = |question: &str| if interactive { out_line(question) } else { Ok(()) };
     let mut txn = Txn::new();
     ask("compares:")?;
@@ -77,7 +77,7 @@ async fn read(interactive: bool) -> Outcome<Txn> {
 
 /// Returns the next line of a section, or `None` at its end. Input that ends within a section is an error, so
 /// that a partial transaction is never sent.
-fn next_line() -> Outcome<Option<Vec<u8>>> {
+fn next_line() -> Result<Option<Vec<u8>>> {
     let mut line = Vec::new();
     std::io::stdin().lock().read_until(b'\n', &mut line).map_err(Failure::invalid_input)?;
     if line.pop() != Some(b'\n') {
@@ -98,7 +98,7 @@ struct Parts {
     has_rest: bool,
 }
 
-pub(super) fn compare(line: &[u8]) -> Outcome<Compare> {
+pub(super) fn compare(line: &[u8]) -> Result<Compare> {
     let shown = String::from_utf8_lossy(line);
     let malformed = |why: &str| Failure::invalid_input(format!("malformed comparison: {shown}{why}"));
     let at = line.iter().position(|&byte| byte == b'(').ok_or_else(|| malformed(""))?;
@@ -177,7 +177,7 @@ fn quoted(text: &[u8]) -> Option<(Vec<u8>, &[u8])> {
     }
 }
 
-async fn request(line: &[u8]) -> Outcome<Op> {
+async fn request(line: &[u8]) -> Result<Op> {
     let (command, parsed) = operation(line)?;
     match command.name {
         "put" => Ok(put::request(&parsed, Vec::new)?.into()),
@@ -191,7 +191,7 @@ async fn request(line: &[u8]) -> Outcome<Op> {
 }
 
 /// Parses an operation: its command and flags. Global flags are not allowed.
-fn operation(line: &[u8]) -> Outcome<(&'static Command, Parsed)> {
+fn operation(line: &[u8]) -> Result<(&'static Command, Parsed)> {
     let shown = String::from_utf8_lossy(line);
     let mut words = tokens::split(line)?;
     if words.len() < 2 {

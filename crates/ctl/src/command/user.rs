@@ -1,7 +1,7 @@
 //! `user add`, `delete`, `get`, `list`, `passwd`, `grant-role` and `revoke-role`.
 
 use super::{Action, Command, Invocation, say};
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Result};
 use crate::flags::{Flag, Kind, Parsed};
 use crate::go;
 use crate::output::err_line;
@@ -47,7 +47,7 @@ static GRANT: Command =
 static REVOKE: Command =
     Command::new("revoke-role", "<user name> <role name>", "Revokes a role from a user", run!(revoke));
 
-async fn add(invocation: Invocation) -> Outcome {
+async fn add(invocation: Invocation) -> Result {
     if invocation.args().len() != 1 {
         return Err(Failure::bad_args("user add command requires user name as its argument"));
     }
@@ -65,7 +65,7 @@ async fn add(invocation: Invocation) -> Outcome {
 }
 
 /// The name of the new user, and its password unless `--no-password` is given or the piped one is empty.
-fn new_user(argument: &str, parsed: &Parsed) -> Outcome<(String, Option<String>)> {
+fn new_user(argument: &str, parsed: &Parsed) -> Result<(String, Option<String>)> {
     if parsed.on("no-password") {
         return Ok((argument.to_owned(), None));
     }
@@ -80,7 +80,7 @@ fn new_user(argument: &str, parsed: &Parsed) -> Outcome<(String, Option<String>)
     }
 }
 
-fn typed_password(user: &str, parsed: &Parsed) -> Outcome<Option<String>> {
+fn typed_password(user: &str, parsed: &Parsed) -> Result<Option<String>> {
     match parsed.get("interactive").map(go::parse_bool) {
         Some(Ok(false)) => prompt::piped_password(),
         _ => prompt::new_password(user).map(Some),
@@ -88,21 +88,21 @@ fn typed_password(user: &str, parsed: &Parsed) -> Outcome<Option<String>> {
 }
 
 /// The user name, which must be the only argument.
-fn one_name(invocation: &Invocation, command: &str) -> Outcome<String> {
+fn one_name(invocation: &Invocation, command: &str) -> Result<String> {
     match invocation.args() {
         [_] => Ok(invocation.text(0)),
         _ => Err(Failure::bad_args(format!("user {command} command requires user name as its argument"))),
     }
 }
 
-async fn delete(invocation: Invocation) -> Outcome {
+async fn delete(invocation: Invocation) -> Result {
     let name = one_name(&invocation, "delete")?;
     let (session, client) = invocation.connect().await?;
     let response = client.user_delete(&name).await?;
     session.print(&Answer::AccessChanged(response.header.as_ref(), &format!("User {name} deleted")))
 }
 
-async fn get(invocation: Invocation) -> Outcome {
+async fn get(invocation: Invocation) -> Result {
     let name = one_name(&invocation, "get")?;
     let detail = invocation.parsed.on("detail");
     let (session, client) = invocation.connect().await?;
@@ -119,7 +119,7 @@ async fn get(invocation: Invocation) -> Outcome {
     Ok(())
 }
 
-async fn list(invocation: Invocation) -> Outcome {
+async fn list(invocation: Invocation) -> Result {
     if !invocation.args().is_empty() {
         return Err(Failure::bad_args("user list command requires no arguments"));
     }
@@ -128,7 +128,7 @@ async fn list(invocation: Invocation) -> Outcome {
     session.print(&Answer::Users(&response))
 }
 
-async fn passwd(invocation: Invocation) -> Outcome {
+async fn passwd(invocation: Invocation) -> Result {
     let name = one_name(&invocation, "passwd")?;
     let password = typed_password(&name, &invocation.parsed)?.ok_or_else(prompt::empty_password)?;
     let (session, client) = invocation.connect().await?;
@@ -136,7 +136,7 @@ async fn passwd(invocation: Invocation) -> Outcome {
     session.print(&Answer::AccessChanged(response.header.as_ref(), "Password updated"))
 }
 
-async fn grant(invocation: Invocation) -> Outcome {
+async fn grant(invocation: Invocation) -> Result {
     if invocation.args().len() != 2 {
         let text = "user grant command requires user name and role name as its argument";
         return Err(Failure::bad_args(text));
@@ -148,7 +148,7 @@ async fn grant(invocation: Invocation) -> Outcome {
     session.print(&Answer::AccessChanged(response.header.as_ref(), &text))
 }
 
-async fn revoke(invocation: Invocation) -> Outcome {
+async fn revoke(invocation: Invocation) -> Result {
     if invocation.args().len() != 2 {
         let text = "user revoke-role requires user name and role name as its argument";
         return Err(Failure::bad_args(text));

@@ -11,7 +11,7 @@ use tokio::process::Command as Process;
 use tokio::sync::mpsc;
 
 use super::{Command, Invocation, Session, say, tokens};
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Result};
 use crate::flags::{self, Flag, Parsed};
 use crate::global::Environment;
 use crate::go::{process, quote};
@@ -36,7 +36,7 @@ pub(super) static COMMAND: Command = Command {
     action: run!(run),
 };
 
-async fn run(invocation: Invocation) -> Outcome {
+async fn run(invocation: Invocation) -> Result {
     let named = Named::by(&invocation.environment)?;
     if invocation.parsed.on("interactive") {
         let (session, _) = invocation.session()?;
@@ -55,7 +55,7 @@ async fn run(invocation: Invocation) -> Outcome {
 pub(super) struct Named(Vec<Vec<u8>>);
 
 impl Named {
-    fn by(environment: &Environment) -> Outcome<Self> {
+    fn by(environment: &Environment) -> Result<Self> {
         let get = |name: &str| environment.get(name).filter(|value| !value.is_empty()).map(String::as_str);
         match (get("ETCDCTL_WATCH_KEY"), get("ETCDCTL_WATCH_RANGE_END")) {
             (None, Some(end)) => Err(Failure::bad_args(format!(
@@ -80,7 +80,7 @@ pub(super) struct Plan {
 }
 
 impl Plan {
-    pub(super) fn new(parsed: &Parsed, named: &Named) -> Outcome<Self> {
+    pub(super) fn new(parsed: &Parsed, named: &Named) -> Result<Self> {
         let dashes = parsed.before_dashes;
         let (keys, command) = parsed.positionals.split_at(dashes.unwrap_or(parsed.positionals.len()));
         if dashes.is_some() && command.is_empty() {
@@ -104,7 +104,7 @@ impl Plan {
         })
     }
 
-    pub(super) fn check(&self) -> Outcome {
+    pub(super) fn check(&self) -> Result {
         if self.keys.len() == 2 && self.prefix {
             return Err(Failure::bad_args("`range_end` and `--prefix` are mutually exclusive"));
         }
@@ -138,7 +138,7 @@ struct Viewer {
 
 impl Viewer {
     /// Prints events until the server ends the watch.
-    async fn show(&self, watch: client::Result<WatchStream>) -> Outcome {
+    async fn show(&self, watch: client::Result<WatchStream>) -> Result {
         let mut watch = match watch {
             Ok(watch) => watch,
             Err(error) => return self.show_end(&error),
@@ -152,7 +152,7 @@ impl Viewer {
         Ok(())
     }
 
-    async fn show_response(&self, response: &WatchResponse) -> Outcome {
+    async fn show_response(&self, response: &WatchResponse) -> Result {
         let revision = response.header.as_ref().map_or(0, |header| header.revision);
         if response.events.is_empty() && revision != 0 {
             say(format!("progress notify: {revision}"))?;
@@ -166,7 +166,7 @@ impl Viewer {
         Ok(())
     }
 
-    fn show_end(&self, error: &Error) -> Outcome {
+    fn show_end(&self, error: &Error) -> Result {
         err_line(format!("watch was canceled ({error})"));
         match error {
             Error::WatchCanceled(response) if response.created => self.print(&Answer::WatchRefused),
@@ -175,11 +175,11 @@ impl Viewer {
         }
     }
 
-    fn print(&self, answer: &Answer<'_>) -> Outcome {
+    fn print(&self, answer: &Answer<'_>) -> Result {
         Ok(out(self.printer.print(answer)?)?)
     }
 
-    async fn run_command(&self, revision: i64, event: &Event) -> Outcome {
+    async fn run_command(&self, revision: i64, event: &Event) -> Result {
         let kind = if event.r#type() == EventType::Put { "PUT" } else { "DELETE" };
         let kv = event.kv.clone().unwrap_or_default();
         let words: Vec<_> = self.command.iter().map(|word| super::os_string(word)).collect();
@@ -205,7 +205,7 @@ impl Viewer {
 }
 
 /// Reads commands from stdin until it ends. The watches run concurrently.
-async fn interactive(session: &Session, named: &Named) -> Outcome {
+async fn interactive(session: &Session, named: &Named) -> Result {
     let client = session.connect().await?;
     let mut lines = stdin_lines();
     let (fatal, mut failures) = mpsc::unbounded_channel();
@@ -231,7 +231,7 @@ async fn interactive(session: &Session, named: &Named) -> Outcome {
 }
 
 /// Executes a line or reports its error; a `watch` is returned to the caller.
-fn execute(client: &Client, line: &[u8], named: &Named) -> Outcome<Option<Plan>> {
+fn execute(client: &Client, line: &[u8], named: &Named) -> Result<Option<Plan>> {
     let shown = String::from_utf8_lossy(line);
     let complain = |text: String| {
         err_line(text);

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use durable::PartialFile;
 
 use super::LOCK_RETRY_INTERVAL;
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Result};
 use crate::go;
 use crate::output::err_line;
 
@@ -20,7 +20,7 @@ pub struct PartFile {
 
 impl PartFile {
     /// Creates an empty file that will replace `path`. Waits while another process writes it.
-    pub async fn create(path: &Path) -> Outcome<Self> {
+    pub async fn create(path: &Path) -> Result<Self> {
         let part = PartialFile::name_for(path);
         let failed = |error: io::Error| could_not("open", "open", &[&part], &error);
         let mut has_told = false;
@@ -40,7 +40,7 @@ impl PartFile {
     }
 
     /// Syncs the file and gives it its name.
-    pub fn finish(self) -> Outcome {
+    pub fn finish(self) -> Result {
         let Self { partial, path } = self;
         let part = partial.path().to_owned();
         // A full disk may show only now, and must not be reported as a failed rename.

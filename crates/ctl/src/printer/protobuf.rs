@@ -4,10 +4,10 @@ use api::etcdserverpb::WatchResponse;
 use prost::Message;
 
 use super::{Answer, header};
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Result};
 
 /// Returns whether the format supports this answer.
-pub(super) fn print(out: &mut Vec<u8>, answer: &Answer<'_>) -> Outcome<bool> {
+pub(super) fn print(out: &mut Vec<u8>, answer: &Answer<'_>) -> Result<bool> {
     let message = match answer {
         Answer::Watch(response) => watch(response),
         Answer::WatchRefused => watch(&WatchResponse { canceled: true, ..Default::default() }),

@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde::Deserialize;
 
 use super::http::{Endpoints, HttpResponse, failure};
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Result};
 use crate::output::out_line;
 
 const INTERVAL: Duration = Duration::from_secs(10);
@@ -23,7 +23,7 @@ struct Member {
 }
 
 /// Prints whether each member is healthy.
-pub(super) async fn check(endpoints: &Endpoints, forever: bool) -> Outcome {
+pub(super) async fn check(endpoints: &Endpoints, forever: bool) -> Result {
     let listed = match endpoints.send("GET", "/v2/members", "", true).await {
         Ok(answer) => serde_json::from_slice(&answer.body)
             .map_err(|error| failure(4, &format!("invalid list of members: {error}"))),
@@ -54,7 +54,7 @@ pub(super) async fn check(endpoints: &Endpoints, forever: bool) -> Outcome {
     }
 }
 
-async fn is_healthy(endpoints: &Endpoints, member: &Member) -> Outcome<bool> {
+async fn is_healthy(endpoints: &Endpoints, member: &Member) -> Result<bool> {
     let Member { id, client_urls: urls } = member;
     if urls.is_empty() {
         out_line(format!("member {id} is unreachable: no available published client urls"))?;

@@ -12,7 +12,7 @@ use tls::{Connector, Settings};
 use super::response::{Refusal, Response};
 use super::{Output, V2Globals};
 use crate::discovery;
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Result};
 use crate::go;
 use crate::output::err_line;
 
@@ -73,7 +73,7 @@ pub(super) struct HttpResponse {
 }
 
 impl Endpoints {
-    pub(super) async fn new(globals: &V2Globals) -> Outcome<Self> {
+    pub(super) async fn new(globals: &V2Globals) -> Result<Self> {
         let mut urls = globals.endpoints.clone();
         if let Some(domain) = &globals.discovery_srv {
             urls = discovery::endpoints(domain, "").await?;
@@ -104,17 +104,17 @@ impl Endpoints {
     }
 
     /// Sends a request for a node.
-    pub(super) async fn keys(&self, method: &str, key: &str, query: &Form, body: &Form) -> Outcome<Response> {
+    pub(super) async fn keys(&self, method: &str, key: &str, query: &Form, body: &Form) -> Result<Response> {
         self.response(self.send(method, &keys_path(key, query), &body.0, true).await?)
     }
 
     /// Waits for a change of a node. `None` if the server gave up.
-    pub(super) async fn wait(&self, key: &str, query: &Form) -> Outcome<Option<Response>> {
+    pub(super) async fn wait(&self, key: &str, query: &Form) -> Result<Option<Response>> {
         let answer = self.send("GET", &keys_path(key, query), "", false).await?;
         if answer.body.is_empty() { Ok(None) } else { self.response(answer).map(Some) }
     }
 
-    fn response(&self, answer: HttpResponse) -> Outcome<Response> {
+    fn response(&self, answer: HttpResponse) -> Result<Response> {
         if answer.status < 300 {
             return Response::parse(&answer);
         }
@@ -133,7 +133,7 @@ impl Endpoints {
         path: &str,
         body: &str,
         limited: bool,
-    ) -> Outcome<HttpResponse> {
+    ) -> Result<HttpResponse> {
         let mut errors = Vec::new();
         for url in &self.urls {
             if self.debug {

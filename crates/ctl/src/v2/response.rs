@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Output;
 use super::http::{HttpResponse, failure};
-use crate::failure::Outcome;
+use crate::failure::Result;
 use crate::output::out_line;
 
 /// The result of a request, or a change. The fields are in the order in which etcdctl prints them.
@@ -37,13 +37,13 @@ pub(super) struct Node {
 }
 
 impl Response {
-    pub(super) fn parse(answer: &HttpResponse) -> Outcome<Self> {
+    pub(super) fn parse(answer: &HttpResponse) -> Result<Self> {
         let parsed = serde_json::from_slice(&answer.body);
         let parsed: Self = parsed.map_err(|error| failure(4, &format!("invalid response: {error}")))?;
         Ok(Self { index: answer.index, ..parsed })
     }
 
-    pub(super) fn print(&self, output: Output) -> Outcome {
+    pub(super) fn print(&self, output: Output) -> Result {
         let (node, prev) = (&self.node, self.prev_node.as_ref().map_or("", |prev| &prev.value));
         let is_deletion = self.action == "delete";
         let text = match output {
@@ -71,7 +71,7 @@ impl Response {
     }
 
     /// Prints the names of the nodes in a directory, or the name of a file.
-    pub(super) fn list(&self, with_slash: bool) -> Outcome {
+    pub(super) fn list(&self, with_slash: bool) -> Result {
         if !self.node.dir {
             out_line(&self.node.key)?;
         }
@@ -80,7 +80,7 @@ impl Response {
 }
 
 impl Node {
-    fn list(&self, with_slash: bool) -> Outcome {
+    fn list(&self, with_slash: bool) -> Result {
         for node in self.nodes.iter().flatten() {
             let slash = if node.dir && with_slash { "/" } else { "" };
             out_line(format!("{}{slash}", node.key))?;

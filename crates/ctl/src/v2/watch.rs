@@ -7,7 +7,7 @@ use tokio::process::Command;
 use super::http::{Endpoints, Form};
 use super::response::Response;
 use super::{Output, WatchFlags};
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Result};
 use crate::output::{err_line, out_line};
 use crate::signals::Signals;
 
@@ -26,7 +26,7 @@ impl<'a> Changes<'a> {
         Self { endpoints, key, recursive: flags.recursive, from }
     }
 
-    async fn next(&mut self) -> Outcome<Response> {
+    async fn next(&mut self) -> Result<Response> {
         loop {
             let mut query = Form::new(&[("wait", "true")]);
             query.add("recursive", &self.recursive.to_string());
@@ -48,7 +48,7 @@ pub(super) async fn print(
     flags: &WatchFlags,
     forever: bool,
     output: Output,
-) -> Outcome {
+) -> Result {
     let mut changes = Changes::new(endpoints, key, flags);
     until_signal(async {
         loop {
@@ -74,7 +74,7 @@ pub(super) async fn execute(
     key: &str,
     flags: &WatchFlags,
     command: &[String],
-) -> Outcome {
+) -> Result {
     let mut changes = Changes::new(endpoints, key, flags);
     until_signal(async {
         loop {
@@ -101,7 +101,7 @@ pub(super) async fn execute(
     .await
 }
 
-async fn until_signal(work: impl Future<Output = Outcome>) -> Outcome {
+async fn until_signal(work: impl Future<Output = Result>) -> Result {
     let mut signals = Signals::listen()?;
     tokio::select! {
         outcome = work => outcome,

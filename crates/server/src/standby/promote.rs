@@ -69,7 +69,8 @@ impl Standby {
 
         let attempt = self.begin(&record).await?;
         let taken =
-            within(ATTEMPT_TIMEOUT, Box::pin(self.take_over(&member, attempt.fence, &regranted))).await;
+            within(ATTEMPT_TIMEOUT, Box::pin(self.complete_promotion(&member, attempt.fence, &regranted)))
+                .await;
         let Err(failure) = taken else {
             let revision = self.record().final_revision;
             if !member.source.is_etcd() {
@@ -194,7 +195,7 @@ impl Standby {
         self.member.lessor.granted_ttl(LeaseId::new(id))
     }
 
-    async fn take_over(
+    async fn complete_promotion(
         &self,
         member: &SourceMember,
         fence: Fence,

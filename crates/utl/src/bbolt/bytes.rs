@@ -1,6 +1,6 @@
 //! Output formats of keys and values.
 
-use ctl::failure::{Failure, Outcome};
+use ctl::failure::{Failure, Result};
 use ctl::flags::Parsed;
 use ctl::go::quote;
 
@@ -21,7 +21,7 @@ pub(super) enum BytesFormat {
 }
 
 impl BytesFormat {
-    pub(super) fn of(parsed: &Parsed) -> Outcome<Self> {
+    pub(super) fn of(parsed: &Parsed) -> Result<Self> {
         match parsed.get("format").unwrap_or("auto") {
             "auto" => Ok(Self::Auto),
             "ascii-encoded" => Ok(Self::AsciiEncoded),

@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 use std::io::IsTerminal as _;
 
 use ctl::command::{Action, Command, Invocation};
-use ctl::failure::{Failure, Outcome};
+use ctl::failure::{Failure, Result};
 use ctl::flags::{Flag, Parsed};
 use ctl::output::err_line;
 use ctl::{files, go};
@@ -64,7 +64,7 @@ pub(crate) static COMMAND: Command = Command {
     action: Action::Run(|invocation| Box::pin(async move { run(&invocation) })),
 };
 
-fn run(invocation: &Invocation) -> Outcome {
+fn run(invocation: &Invocation) -> Result {
     let parsed = &invocation.parsed;
     let Some((path, names)) = parsed.positionals.split_first() else {
         return Err(Failure::bad_args("the first argument must be a directory of init, as in `deploy prod`"));
@@ -162,7 +162,7 @@ fn run(invocation: &Invocation) -> Outcome {
 
 /// Asks for confirmation before moved members may start empty. They may have their files already, from a deploy
 /// that found a backup.
-fn confirm_move_without_data(directory: &ClusterDirectory, parsed: &Parsed) -> Outcome {
+fn confirm_move_without_data(directory: &ClusterDirectory, parsed: &Parsed) -> Result {
     let moved = "members have moved, and no reachable host has data";
     let undo = "If the old hosts have the data, undo the runs of init one by one. Then deploy after each member that you move.";
     if directory.is_guarded {
@@ -211,7 +211,7 @@ fn warn_about_former_hosts(directory: &ClusterDirectory, plans: &[HostPlan<'_>])
 }
 
 /// The members that the command line names, or all.
-fn selection(directory: &ClusterDirectory, names: &[Vec<u8>]) -> Outcome<Vec<String>> {
+fn selection(directory: &ClusterDirectory, names: &[Vec<u8>]) -> Result<Vec<String>> {
     let all: Vec<String> = directory.members.iter().map(|member| member.name.clone()).collect();
     let known = |name: &Vec<u8>| {
         let name = String::from_utf8_lossy(name);

@@ -15,7 +15,7 @@ mod waits;
 use std::io::IsTerminal as _;
 use std::time::Duration;
 
-use ctl::failure::{Failure, Outcome};
+use ctl::failure::{Failure, Result};
 use ctl::flags::{Flag, Parsed};
 use ctl::go;
 use ctl::output::{err_line, out_line};
@@ -40,7 +40,7 @@ pub(super) const REQUEST: &str = "ETCD_RESTORE_REQUEST";
 pub(super) fn connect(
     directory: &ClusterDirectory,
     excuse: impl Fn(&str) -> Option<String>,
-) -> Outcome<Vec<ClusterHost>> {
+) -> Result<Vec<ClusterHost>> {
     let (mut hosts, mut password) = (Vec::new(), None);
     for member in &directory.members {
         match Host::connect(&member.name, &member.address, &mut password) {
@@ -67,7 +67,7 @@ pub(super) fn report(line: impl AsRef<str>) {
 }
 
 /// States a consequence and asks for confirmation, unless this is a dry run or the flag agrees in advance.
-pub(super) fn confirm(parsed: &Parsed, flag: &str, consequence: &str, question: &str) -> Outcome {
+pub(super) fn confirm(parsed: &Parsed, flag: &str, consequence: &str, question: &str) -> Result {
     report(consequence);
     if parsed.on(flag) || parsed.on("dry-run") {
         return Ok(());
@@ -84,7 +84,7 @@ pub(super) fn confirm(parsed: &Parsed, flag: &str, consequence: &str, question: 
 }
 
 /// The value of the flag `--wait`.
-pub(super) fn wait_limit(parsed: &Parsed, default: &str) -> Outcome<Duration> {
+pub(super) fn wait_limit(parsed: &Parsed, default: &str) -> Result<Duration> {
     let text = parsed.get("wait").unwrap_or(default);
     ::backup::times::parse_duration(text).map_err(|error| Failure::bad_args(format!("--wait: {error}")))
 }

@@ -30,7 +30,7 @@ use std::path::Path;
 
 use aws_lc_rs::digest::{SHA256, digest};
 use ctl::command::{Action, Command, Invocation};
-use ctl::failure::{Failure, Outcome};
+use ctl::failure::{Failure, Result};
 use ctl::flags::{Flag, Kind};
 use ctl::output::{err_line, out};
 
@@ -95,14 +95,14 @@ pub(crate) static COMMAND: Command = Command {
     action: Action::Run(|invocation| Box::pin(async move { run(&invocation) })),
 };
 
-fn run(invocation: &Invocation) -> Outcome {
+fn run(invocation: &Invocation) -> Result {
     let request = InitRequest::parse(&invocation.parsed).map_err(Failure::bad_args)?;
     let update = apply(&request)?;
     update.print_warnings();
     Ok(out(next_steps::text(&request, &update))?)
 }
 
-fn apply(request: &InitRequest) -> Outcome<DirectoryUpdate> {
+fn apply(request: &InitRequest) -> Result<DirectoryUpdate> {
     let directory = &request.directory;
     if !directory.exists() {
         // A request that fails must not leave an empty directory.
@@ -124,7 +124,7 @@ fn apply(request: &InitRequest) -> Outcome<DirectoryUpdate> {
 }
 
 /// Waits for other runs. Two first runs at once would mix the certificates of different CAs.
-fn lock(directory: &Path) -> Outcome<File> {
+fn lock(directory: &Path) -> Result<File> {
     let file = File::open(directory).map_err(failed(directory))?;
     // Any other error means that the file system has no locks.
     if let Err(TryLockError::WouldBlock) = file.try_lock() {

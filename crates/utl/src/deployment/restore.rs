@@ -13,7 +13,7 @@ mod point;
 mod record;
 
 use ctl::command::{Action, Command, Invocation};
-use ctl::failure::{Failure, Outcome};
+use ctl::failure::{Failure, Result};
 use ctl::files;
 use ctl::flags::{Flag, Parsed};
 
@@ -65,7 +65,7 @@ struct Restore<'a> {
     waits: Waits<'a>,
 }
 
-fn run(invocation: &Invocation) -> Outcome {
+fn run(invocation: &Invocation) -> Result {
     let parsed = &invocation.parsed;
     let [path] = &parsed.positionals[..] else {
         return Err(Failure::bad_args(
@@ -108,7 +108,7 @@ fn run(invocation: &Invocation) -> Outcome {
 
 impl Restore<'_> {
     /// Fails unless the members would agree on the cluster that they bootstrap, and read the backup where it is written.
-    fn check_settings(&self) -> Outcome {
+    fn check_settings(&self) -> Result {
         for host in self.hosts {
             let (found, wanted) = (MEMBER.settings(host)?, env_file::values(&host.member.text(MEMBER.file)));
             if !wanted.contains_key("ETCD_BACKUP_LOCATION") {
@@ -134,7 +134,7 @@ impl Restore<'_> {
         hosts::expect_one_location(&Vec::from_iter(self.hosts), self.waits.directory)
     }
 
-    fn resume(&self, record: RestoreRecord, census: &Census) -> Outcome {
+    fn resume(&self, record: RestoreRecord, census: &Census) -> Result {
         report(format!("Continuing the restore of {}.", record.point));
         match record.has_run(census) && !self.parsed.on("dry-run") {
             true => self.carry_out(record),
@@ -143,7 +143,7 @@ impl Restore<'_> {
     }
 
     /// Whether a command with the flags of a finished restore means that restore. Fails if that is unclear.
-    fn is_retry(&self, record: &RestoreRecord, census: &Census) -> Outcome<bool> {
+    fn is_retry(&self, record: &RestoreRecord, census: &Census) -> Result<bool> {
         let age = self.hosts[0].now()? - record.finished.unwrap_or_default();
         match (self.parsed.on("again"), age < RETRY_MILLIS && record.has_run(census)) {
             (true, is_recent) => Ok(is_recent && !record.is_backed_up),
@@ -152,12 +152,12 @@ impl Restore<'_> {
         }
     }
 
-    fn repeat(&self, record: RestoreRecord) -> Outcome {
+    fn repeat(&self, record: RestoreRecord) -> Result {
         report(format!("Nothing to restore: {}.", done_already(&record)));
         if self.parsed.on("dry-run") { Ok(()) } else { self.finish(record) }
     }
 
-    fn begin(&self, record: RestoreRecord, census: &Census) -> Outcome {
+    fn begin(&self, record: RestoreRecord, census: &Census) -> Result {
         let mut consequences = point::consequences(&record, self.hosts, census)?;
         if self.parsed.is_set("to-time") && !self.parsed.on("yes") {
             // A relative time would mean a later point in the next run.
@@ -174,7 +174,7 @@ impl Restore<'_> {
         self.carry_out(record)
     }
 
-    fn carry_out(&self, mut record: RestoreRecord) -> Outcome {
+    fn carry_out(&self, mut record: RestoreRecord) -> Result {
         self.run_request(&record).map_err(|failure| {
             let advice = record::pending(&record, self.waits.directory).message.unwrap_or_default();
             let hint = failure
@@ -191,7 +191,7 @@ impl Restore<'_> {
         self.finish(record)
     }
 
-    fn run_request(&self, record: &RestoreRecord) -> Outcome {
+    fn run_request(&self, record: &RestoreRecord) -> Result {
         for host in self.hosts {
             let process = MEMBER.process(host)?;
             if !process.is_started() || process.variable(REQUEST) != record.request {
@@ -209,7 +209,7 @@ impl Restore<'_> {
     }
 
     /// Removes the request, and waits until the restored cluster is backed up.
-    fn finish(&self, mut record: RestoreRecord) -> Outcome {
+    fn finish(&self, mut record: RestoreRecord) -> Result {
         self.hosts.iter().try_for_each(|host| record.store(host))?;
         let status = self.waits.cluster(self.hosts, &Vec::from_iter(self.hosts))?;
         for host in self.hosts.iter().filter(|host| host.member.files.contains_key(BACKUP.file)) {
@@ -226,7 +226,7 @@ impl Restore<'_> {
     }
 
     /// Also withdraws a request that the operator has added by hand.
-    fn cancel(&self, last: Option<RestoreRecord>, census: &Census) -> Outcome {
+    fn cancel(&self, last: Option<RestoreRecord>, census: &Census) -> Result {
         let pending = last.filter(|last| last.finished.is_none());
         if let Some(pending) = &pending {
             let moved = pending.hosts_that_moved_data(self.hosts)?;

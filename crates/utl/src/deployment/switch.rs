@@ -21,7 +21,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use ctl::command::{Action, Command, Invocation};
-use ctl::failure::{Failure, Outcome};
+use ctl::failure::{Failure, Result};
 use ctl::flags::{Flag, Parsed};
 use datadir::takeover::Store;
 
@@ -100,7 +100,7 @@ struct Switch<'a> {
     names: String,
 }
 
-async fn run(invocation: Invocation, target: Store) -> Outcome {
+async fn run(invocation: Invocation, target: Store) -> Result {
     let parsed = &invocation.parsed;
     let words: Vec<String> =
         parsed.positionals.iter().map(|word| String::from_utf8_lossy(word).into_owned()).collect();
@@ -120,7 +120,7 @@ async fn run(invocation: Invocation, target: Store) -> Outcome {
     Switch { members, parsed, waits, target, names }.run()
 }
 
-fn connect(mut addresses: Vec<String>) -> Outcome<Vec<Host>> {
+fn connect(mut addresses: Vec<String>) -> Result<Vec<Host>> {
     if let Some(word) = addresses
         .iter()
         .find(|address| address.is_empty() || address.starts_with('-') || address.contains([',', '/', '=']))
@@ -153,7 +153,7 @@ fn with_advice(failure: Failure, advice: &str) -> Failure {
 }
 
 impl Switch<'_> {
-    fn run(&self) -> Outcome {
+    fn run(&self) -> Result {
         let (target, states) = (self.target, self.examine()?);
         let chosen = |is_chosen: &dyn Fn(&UnitState) -> bool| -> Vec<_> {
             self.members.iter().zip(&states).filter(|(_, state)| is_chosen(state)).collect()
@@ -216,7 +216,7 @@ impl Switch<'_> {
     }
 
     /// Gives etcd-rs the time to clear the alarm NOSPACE of etcd, whose format needs more space.
-    fn after_disarming(&self, mut states: Vec<UnitState>) -> Outcome<Vec<UnitState>> {
+    fn after_disarming(&self, mut states: Vec<UnitState>) -> Result<Vec<UnitState>> {
         let waits = Waits { limit: self.waits.limit.min(PATIENCE), ..self.waits };
         drop(waits.poll("the end of NOSPACE", || {
             if self.target == Store::Etcd || states.iter().all(|state| !state.report.is_full) {
@@ -228,7 +228,7 @@ impl Switch<'_> {
         Ok(states)
     }
 
-    fn expect_writes(&self, states: &[UnitState]) -> Outcome {
+    fn expect_writes(&self, states: &[UnitState]) -> Result {
         if states.iter().any(|state| state.report.is_full) {
             return Err(Failure::error(format!(
                 "the members run {}, but the alarm NOSPACE rejects writes",
@@ -246,7 +246,7 @@ impl Switch<'_> {
     }
 
     /// Fails if a host has a problem, or if the hosts are not exactly the hosts of one cluster.
-    fn examine(&self) -> Outcome<Vec<UnitState>> {
+    fn examine(&self) -> Result<Vec<UnitState>> {
         let before = self.settled()?;
         let states = on_each(&self.members, |member| member.ask(Step::Examine))?;
         // A member that converts would be reported as down.
@@ -276,7 +276,7 @@ impl Switch<'_> {
     }
 
     /// The members of an interrupted run continue their conversion by themselves.
-    fn expect_no_conversion_since(&self, states: &[UnitState]) -> Outcome {
+    fn expect_no_conversion_since(&self, states: &[UnitState]) -> Result {
         if self.settled()?.iter().zip(states).any(|(now, then)| now.has_etcd_data != then.has_etcd_data) {
             return Err(Failure::error(
                 "the members have converted their data meanwhile; repeat the command",
@@ -286,7 +286,7 @@ impl Switch<'_> {
     }
 
     /// Waits until no member converts, because a restart would end the attempt.
-    fn settled(&self) -> Outcome<Vec<UnitState>> {
+    fn settled(&self) -> Result<Vec<UnitState>> {
         let mut states = Vec::new();
         let waited = self.waits.poll("the conversion", || {
             states = on_each(&self.members, |member| member.ask(Step::Status))?;
@@ -298,7 +298,7 @@ impl Switch<'_> {
     }
 
     /// Restarts the members that do not serve at once, and then the others one at a time, so that a quorum stays.
-    fn restart<'a>(&self, members: impl Iterator<Item = &'a MemberHost<'a>>, step: Step) -> Outcome {
+    fn restart<'a>(&self, members: impl Iterator<Item = &'a MemberHost<'a>>, step: Step) -> Result {
         let members = Vec::from_iter(members);
         let states = on_each(&members, |member| member.ask(Step::Status))?;
         let (up, down): (Vec<_>, Vec<_>) =
@@ -325,7 +325,7 @@ impl Switch<'_> {
         Ok(())
     }
 
-    fn wait_for_target(&self) -> Outcome<Vec<UnitState>> {
+    fn wait_for_target(&self) -> Result<Vec<UnitState>> {
         let (mut states, mut held_since) = (Vec::new(), None);
         let waited = self.waits.poll(&self.target.to_string(), || {
             states = on_each(&self.members, MemberHost::running_state)?;

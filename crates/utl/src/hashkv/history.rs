@@ -12,7 +12,7 @@ use std::fs::File;
 
 use api::mvccpb::KeyValue;
 use boltdb::Reader;
-use ctl::failure::{Failure, Outcome};
+use ctl::failure::{Failure, Result};
 use mvcc::KvHash;
 use prost::Message as _;
 use xxhash_rust::xxh3::xxh3_128;
@@ -38,14 +38,14 @@ struct KeyRecord<'a> {
 
 impl KeyRecord<'_> {
     /// Identifies the user's key. A collision is less likely than a disk error.
-    fn fingerprint(&self) -> Outcome<u128> {
+    fn fingerprint(&self) -> Result<u128> {
         let kv = KeyValue::decode(self.value);
         let kv = kv.map_err(|error| strange(self.key, &error.to_string()))?;
         Ok(xxh3_128(&kv.key))
     }
 }
 
-pub(super) fn hash(reader: &Reader<File>, asked: i64) -> Outcome<KvHash> {
+pub(super) fn hash(reader: &Reader<File>, asked: i64) -> Result<KvHash> {
     let (scheduled, finished) = compactions(reader)?;
     let compacted = scheduled.max(finished);
     let revision = revision(reader, asked, compacted)?;
@@ -77,7 +77,7 @@ fn append(hash: u32, change: &KeyRecord<'_>) -> u32 {
 }
 
 /// The revision to hash; an error if it is compacted or in the future.
-fn revision(reader: &Reader<File>, asked: i64, compacted: i64) -> Outcome<i64> {
+fn revision(reader: &Reader<File>, asked: i64, compacted: i64) -> Result<i64> {
     let keys = reader.bucket(KEY).map_err(Failure::error)?;
     let keys = keys.ok_or_else(|| Failure::error(boltdb::Error::Invalid))?;
     let last = match keys.last().map_err(Failure::error)? {
@@ -94,10 +94,10 @@ fn revision(reader: &Reader<File>, asked: i64, compacted: i64) -> Outcome<i64> {
 }
 
 /// The revisions of the last scheduled and the last finished compaction; -1 for none.
-fn compactions(reader: &Reader<File>) -> Outcome<(i64, i64)> {
+fn compactions(reader: &Reader<File>) -> Result<(i64, i64)> {
     let meta = reader.bucket(b"meta").map_err(Failure::error)?;
     let meta = meta.ok_or_else(|| Failure::error(boltdb::Error::Invalid))?;
-    let main = |name: &[u8]| -> Outcome<i64> {
+    let main = |name: &[u8]| -> Result<i64> {
         match meta.get(name).map_err(Failure::error)? {
             Some(value) => Ok(parse(&value)?.0.main),
             None => Ok(-1),
@@ -107,7 +107,7 @@ fn compactions(reader: &Reader<File>) -> Outcome<(i64, i64)> {
 }
 
 /// The newest change up to `revision` of each key that changed after `finished`.
-fn newest(reader: &Reader<File>, finished: i64, revision: i64) -> Outcome<HashMap<u128, Revision>> {
+fn newest(reader: &Reader<File>, finished: i64, revision: i64) -> Result<HashMap<u128, Revision>> {
     let mut newest = HashMap::new();
     each(reader, revision, |change| {
         if change.revision.main > finished {
@@ -119,7 +119,7 @@ fn newest(reader: &Reader<File>, finished: i64, revision: i64) -> Outcome<HashMa
 }
 
 /// Calls `visit` for the changes up to a revision, in order.
-fn each(reader: &Reader<File>, revision: i64, mut visit: impl FnMut(&KeyRecord<'_>) -> Outcome) -> Outcome {
+fn each(reader: &Reader<File>, revision: i64, mut visit: impl FnMut(&KeyRecord<'_>) -> Result) -> Result {
     let Some(keys) = reader.bucket(KEY).map_err(Failure::error)? else { return Ok(()) };
     let mut records = keys.cursor();
     while let Some(record) = records.next_record().map_err(Failure::error)? {
@@ -133,7 +133,7 @@ fn each(reader: &Reader<File>, revision: i64, mut visit: impl FnMut(&KeyRecord<'
 }
 
 /// Parses the key of a record: its revision, and whether it is a tombstone.
-fn parse(key: &[u8]) -> Outcome<(Revision, bool)> {
+fn parse(key: &[u8]) -> Result<(Revision, bool)> {
     let number = |at: usize| key.get(at..at + 8)?.first_chunk().map(|bytes| i64::from_be_bytes(*bytes));
     match (number(0), key.get(8), number(9), key.get(17..)) {
         (Some(main), Some(b'_'), Some(sub), Some(rest)) if rest.is_empty() || rest == b"t" => {

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use api::etcdserverpb::Member;
 use api::{ClusterId, MemberId};
 use ctl::command::{Action, Command, Invocation};
-use ctl::failure::{Failure, Outcome};
+use ctl::failure::{Failure, Result};
 use ctl::files;
 use ctl::flags::{Flag, Parsed};
 use ctl::printer::si;
@@ -72,7 +72,7 @@ pub(crate) static COMMAND: Command = Command {
 /// The source in log lines.
 const PLACE: &str = "snapshot/restore";
 
-async fn run(invocation: Invocation) -> Outcome {
+async fn run(invocation: Invocation) -> Result {
     let [file] = invocation.args() else {
         return Err(Failure::bad_args("snapshot restore requires exactly one argument"));
     };
@@ -131,7 +131,7 @@ fn log_v2_keys(restored: &Restored) {
 }
 
 /// Restores the snapshot on another thread, while this one shows the progress.
-async fn watched(restore: Restore, prefixes: Vec<Vec<u8>>) -> Outcome<Restored> {
+async fn watched(restore: Restore, prefixes: Vec<Vec<u8>>) -> Result<Restored> {
     let data_dir = restore.data_dir.clone();
     let runtime = Handle::current();
     let mut working =
@@ -161,7 +161,7 @@ fn size_of(directory: &Path) -> u64 {
     entries.map(size).sum()
 }
 
-fn restore(snapshot: PathBuf, parsed: &Parsed) -> Outcome<Restore> {
+fn restore(snapshot: PathBuf, parsed: &Parsed) -> Result<Restore> {
     let value = |name: &str, default: &str| parsed.get(name).unwrap_or(default).to_owned();
     let bump_revision = bump_revision(parsed)?;
     let name = value("name", "default");
@@ -184,7 +184,7 @@ fn restore(snapshot: PathBuf, parsed: &Parsed) -> Outcome<Restore> {
 }
 
 /// Either flag implies the other. Unlike in etcdutl, the default is a bump.
-fn bump_revision(parsed: &Parsed) -> Outcome<Option<i64>> {
+fn bump_revision(parsed: &Parsed) -> Result<Option<i64>> {
     let marks = parsed.is_set("mark-compacted").then(|| parsed.on("mark-compacted"));
     if !parsed.is_set("bump-revision") {
         return Ok((marks != Some(false)).then_some(Restore::DEFAULT_REVISION_BUMP));

@@ -1,7 +1,7 @@
 //! `snapshot save` of `etcd-rs-utl`: saves a snapshot from the data directory of a stopped member.
 
 use ctl::command::{Command, Invocation};
-use ctl::failure::{Failure, Outcome};
+use ctl::failure::{Failure, Result};
 use ctl::files::{self, PartFile};
 use ctl::flags::Flag;
 use ctl::output::out_line;
@@ -29,7 +29,7 @@ pub(crate) static COMMAND: Command = Command {
     action: ctl::run!(run),
 };
 
-async fn run(invocation: Invocation) -> Outcome {
+async fn run(invocation: Invocation) -> Result {
     let [data_dir, file] = invocation.args() else {
         return Err(Failure::bad_args("snapshot save expects two arguments <data directory> <filename>"));
     };

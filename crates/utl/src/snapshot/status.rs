@@ -3,9 +3,9 @@
 use std::collections::HashSet;
 use std::fs::File;
 
-use boltdb::{Reader, Result};
+use boltdb::Reader;
 use ctl::command::{Command, Invocation};
-use ctl::failure::{Failure, Outcome};
+use ctl::failure::{Failure, Result};
 use ctl::files;
 use ctl::output::err_line;
 use ctl::printer::{Answer, SnapshotStatus};
@@ -28,7 +28,7 @@ pub(crate) static COMMAND: Command = Command::new(
      With --write-out=simple, prints: hash, revision, total keys, total size, storage version.",
 );
 
-async fn run(invocation: Invocation) -> Outcome {
+async fn run(invocation: Invocation) -> Result {
     let [file] = invocation.args() else {
         return Err(Failure::bad_args("snapshot status requires exactly one argument"));
     };
@@ -49,7 +49,7 @@ async fn run(invocation: Invocation) -> Outcome {
     session.print(&Answer::SnapshotStatus(&status))
 }
 
-fn status(reader: &Reader<File>) -> Outcome<SnapshotStatus> {
+fn status(reader: &Reader<File>) -> Result<SnapshotStatus> {
     let complaints = reader.check().map_err(Failure::error)?;
     if !complaints.is_empty() {
         return Err(Failure::error(format!(
@@ -61,7 +61,7 @@ fn status(reader: &Reader<File>) -> Outcome<SnapshotStatus> {
     read(reader).map_err(Failure::error)
 }
 
-fn read(reader: &Reader<File>) -> Result<SnapshotStatus> {
+fn read(reader: &Reader<File>) -> boltdb::Result<SnapshotStatus> {
     let mut status = SnapshotStatus { total_size: reader.len_bytes(), ..SnapshotStatus::default() };
     let mut live = HashSet::new();
     let mut add = |bytes: &[u8]| status.hash = crc32c::crc32c_append(status.hash, bytes);

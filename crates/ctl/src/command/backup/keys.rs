@@ -8,7 +8,7 @@ use backup::Keys;
 use serde_json::json;
 
 use crate::command::{Command, Invocation, say};
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Result};
 use crate::files::{self, PartFile};
 use crate::go;
 use crate::printer::Format;
@@ -20,7 +20,7 @@ pub(super) static NEW_KEY: Command =
          Keep a copy of the file elsewhere: a backup cannot be read without it.",
     );
 
-async fn new_key(invocation: Invocation) -> Outcome {
+async fn new_key(invocation: Invocation) -> Result {
     let (session, parsed) = super::begin(invocation, 1)?;
     let given = files::output_path(&parsed.positionals[0])?;
     let (name, path) = (go::printable(&parsed.positionals[0]), fs::canonicalize(&given).unwrap_or(given));

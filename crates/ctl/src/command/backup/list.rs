@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use super::{counted, flags, point_json};
 use crate::command::{Command, Invocation, say};
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Result};
 use crate::go::printable;
 use crate::output::err_line;
 use crate::printer::{Format, si};
@@ -25,7 +25,7 @@ pub(super) static VERIFY: Command =
         )
         .flags(&flags::VERIFY);
 
-async fn list(invocation: Invocation) -> Outcome {
+async fn list(invocation: Invocation) -> Result {
     let (session, parsed) = super::begin(invocation, 1)?;
     let location = super::location(&parsed)?;
     let catalog = Store::open(location)?.catalog().await?;
@@ -76,7 +76,7 @@ fn range_json(range: &Range) -> Value {
     json!({ "from": from, "to": to, "cluster_id": cluster, "snapshots": range.snapshots, "bytes": range.bytes })
 }
 
-async fn verify(invocation: Invocation) -> Outcome {
+async fn verify(invocation: Invocation) -> Result {
     let (session, parsed) = super::begin(invocation, 1)?;
     let (_temporary, backup) = super::open(&parsed, std::env::temp_dir())?;
     let found =

@@ -12,14 +12,14 @@ use client::Client;
 use crate::command::Session;
 use crate::command::history::since_compaction;
 use crate::command::restore::deletion::{current_revision, each_key, scan};
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Result};
 use crate::output::err_line;
 
 /// etcd's gRPC proxy never reports the end of the past events.
 const SCAN_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Notes the keys that existed at the revision `unchanged_since`.
-pub(super) async fn note_existing(session: &Session, client: &Client, keys: &mut KeyOptions) -> Outcome {
+pub(super) async fn note_existing(session: &Session, client: &Client, keys: &mut KeyOptions) -> Result {
     let since = keys.unchanged_since.max(1);
     let listed = each_key(session, client, &keys.prefix, since, |key| _ = keys.existed.insert(key.to_vec()));
     listed.await.map_err(|error| match error.is(api::status::COMPACTED) || error.is(api::status::FUTURE_REV) {
@@ -32,7 +32,7 @@ pub(super) async fn note_existing(session: &Session, client: &Client, keys: &mut
 }
 
 /// Notes the keys that were created after that revision and deleted again.
-pub(super) async fn note_deleted(session: &Session, client: &Client, keys: &mut KeyOptions) -> Outcome {
+pub(super) async fn note_deleted(session: &Session, client: &Client, keys: &mut KeyOptions) -> Result {
     let (prefix, since, existed) = (&keys.prefix, keys.unchanged_since, RefCell::new(&mut keys.existed));
     let until = current_revision(session, client, prefix, 0).await?;
     let read = async |compacted: i64| {

@@ -2,7 +2,7 @@
 
 use backup::{KeyOptions, Restored};
 
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Result};
 use crate::flags::Parsed;
 use crate::go::quote;
 
@@ -14,7 +14,7 @@ pub(super) struct Selection {
 }
 
 /// The prefixes in the order of the command line.
-pub(super) fn given(parsed: &Parsed) -> Outcome<Vec<Vec<u8>>> {
+pub(super) fn given(parsed: &Parsed) -> Result<Vec<Vec<u8>>> {
     let prefixes = parsed.all("prefix");
     // An empty prefix is mostly a variable that is not set, and would roll all keys back.
     if prefixes.is_empty() || prefixes.iter().any(Vec::is_empty) {
@@ -24,7 +24,7 @@ pub(super) fn given(parsed: &Parsed) -> Outcome<Vec<Vec<u8>>> {
 }
 
 /// Fails if a prefix has nothing to restore or to delete, because the prefix or the point is then a mistake.
-pub(super) fn expect_keys(selections: &[Selection], restored: &Restored) -> Outcome {
+pub(super) fn expect_keys(selections: &[Selection], restored: &Restored) -> Result {
     for Selection { options, has_live_keys } in selections {
         // A command that is continued may have deleted all newer keys already.
         let deletes = options.delete_newer && (*has_live_keys || !options.existed.is_empty());

@@ -14,7 +14,7 @@ use super::command_line::{repeated, shell_word};
 use super::prefixes::{self, Selection};
 use super::{counted, flags, meanwhile, point_json, with_progress};
 use crate::command::{Command, Invocation, say};
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Result};
 use crate::files::{self, PartFile};
 use crate::flags::Parsed;
 use crate::go;
@@ -72,7 +72,7 @@ const OUTCOMES: [(KeyOutcome, &str, &str); 7] = [
     (KeyOutcome::TooLarge, "too_large", "leave out (too large for a transaction)"),
 ];
 
-fn options(parsed: &Parsed) -> Outcome<RestoreOptions> {
+fn options(parsed: &Parsed) -> Result<RestoreOptions> {
     let mut options = RestoreOptions::default();
     options.chain = parsed.get("chain").map(str::to_owned);
     options.skip_hash_check = parsed.on("skip-hash-check");
@@ -88,7 +88,7 @@ fn options(parsed: &Parsed) -> Outcome<RestoreOptions> {
 }
 
 /// Reads `--to-time`, and says how it was understood.
-fn time(text: &str) -> Outcome<i64> {
+fn time(text: &str) -> Result<i64> {
     let now = times::now();
     let time = times::parse(text, now).map_err(|error| Failure::bad_args(format!("--to-time: {error}")))?;
     if time > now + times::SKEW_MILLIS {
@@ -106,7 +106,7 @@ fn span(millis: i64) -> go::Duration {
     Duration::from_secs(millis.max(0).unsigned_abs() / 1000).into()
 }
 
-async fn restore(backup: &Backup, options: &RestoreOptions, signals: &mut Signals) -> Outcome<Restored> {
+async fn restore(backup: &Backup, options: &RestoreOptions, signals: &mut Signals) -> Result<Restored> {
     let restored = with_progress(backup, signals, Box::pin(backup.restore(options))).await?;
     let (revision, highest) = (restored.point().revision, restored.highest_revision());
     if options.target == Target::Latest && options.chain.is_none() && highest > revision {
@@ -125,7 +125,7 @@ async fn restore(backup: &Backup, options: &RestoreOptions, signals: &mut Signal
     Ok(restored)
 }
 
-async fn export(invocation: Invocation) -> Outcome {
+async fn export(invocation: Invocation) -> Result {
     let (session, parsed) = super::begin(invocation, 2)?;
     let (options, path) = (options(&parsed)?, files::output_path(&parsed.positionals[1])?);
     let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
@@ -160,7 +160,7 @@ async fn export(invocation: Invocation) -> Outcome {
 }
 
 /// Refuses an export that would replace a directory or a key file, or put plain data among the objects.
-fn check_destination(parsed: &Parsed, path: &Path, directory: &Path) -> Outcome {
+fn check_destination(parsed: &Parsed, path: &Path, directory: &Path) -> Result {
     if path.is_dir() {
         return Err(Failure::bad_args(format!("{} is a directory; export to a file", path.display())));
     }
@@ -186,7 +186,7 @@ fn check_destination(parsed: &Parsed, path: &Path, directory: &Path) -> Outcome 
     Ok(())
 }
 
-async fn restore_keys(invocation: Invocation) -> Outcome {
+async fn restore_keys(invocation: Invocation) -> Result {
     let (session, parsed) = super::begin(invocation, 1)?;
     let given_prefixes = prefixes::given(&parsed)?;
     let options = options(&parsed)?;

@@ -7,7 +7,7 @@ use backup::{Backup, Level, Monitor, RunOptions, Store, times};
 
 use super::{flags, metrics};
 use crate::command::{Command, Invocation};
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Result};
 use crate::flags::Parsed;
 use crate::go;
 use crate::output::err_line;
@@ -36,7 +36,7 @@ pub(super) static RUN: Command = Command::new(
 )
 .flags(&flags::RUN);
 
-async fn run(invocation: Invocation) -> Outcome {
+async fn run(invocation: Invocation) -> Result {
     let (session, parsed) = super::begin(invocation, 1)?;
     let options = options(&parsed)?;
     let (keys, store) = (super::keys(&parsed)?, Store::create(super::location(&parsed)?)?);
@@ -65,7 +65,7 @@ async fn run(invocation: Invocation) -> Outcome {
     Ok(Box::pin(backup.run(&client, options, monitor, stop)).await?)
 }
 
-fn options(parsed: &Parsed) -> Outcome<RunOptions> {
+fn options(parsed: &Parsed) -> Result<RunOptions> {
     let value = |name: &str| {
         let default = flags::RUN.iter().find(|flag| flag.name == name).map_or("", |flag| flag.default);
         parsed.get(name).unwrap_or(default)

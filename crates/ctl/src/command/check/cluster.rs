@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use super::{continuous_backup, probe, visits};
 use crate::command::du::is_json;
 use crate::command::{Command, Invocation};
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Result};
 use crate::global::Globals;
 use crate::go::printable_lines;
 use crate::output::{out, out_line};
@@ -100,7 +100,7 @@ pub(in crate::command) fn no_finding(failure: Failure) -> Failure {
     if failure.code == 1 { Failure { code: Failure::bad_args("").code, ..failure } } else { failure }
 }
 
-async fn run(invocation: Invocation) -> Outcome {
+async fn run(invocation: Invocation) -> Result {
     if !invocation.args().is_empty() {
         return Err(Failure::bad_args(
             "check cluster accepts no arguments; give the address with --endpoints",
@@ -135,7 +135,7 @@ async fn run(invocation: Invocation) -> Outcome {
 
 /// A login is a write, so it may hang just when the diagnosis is needed. The metrics need none, and are read meanwhile.
 /// Also returns whether the report rests on them alone.
-async fn examine(globals: &Globals) -> Outcome<(CheckClusterResponse, bool)> {
+async fn examine(globals: &Globals) -> Result<(CheckClusterResponse, bool)> {
     let (logs_in, endpoints) = (globals.credentials()?.is_some(), globals.endpoints().await?.join(","));
     let deadline = Instant::now() + TIMEOUT.max(globals.command_timeout());
     let asking = async {
@@ -160,7 +160,7 @@ async fn examine(globals: &Globals) -> Outcome<(CheckClusterResponse, bool)> {
 }
 
 /// Returns `None` if the cluster does not respond in time.
-async fn ask(globals: &Globals) -> Outcome<Option<CheckClusterResponse>> {
+async fn ask(globals: &Globals) -> Result<Option<CheckClusterResponse>> {
     let failed = |error: Error| match Failure::bad_connection(trouble::readable(error.clone())) {
         _ if is_late(&error) => Ok(None),
         _ if matches!(error, Error::Tls(_)) => Err(Failure::bad_args(error)),

@@ -8,7 +8,7 @@ use client::Client;
 use diagnosis::{BackupFacts, SavedEnd};
 use tokio::time::{Instant, sleep, timeout_at};
 
-use crate::failure::Outcome;
+use crate::failure::Result;
 use crate::global::Globals;
 
 /// A backup saves a write within 5 s by default.
@@ -16,7 +16,7 @@ const TIMEOUT: Duration = Duration::from_secs(9);
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// `None` if no backup is named. The inner error is why the backup is unchecked.
-pub(super) async fn compare(globals: &Globals) -> Outcome<Option<Result<BackupFacts, String>>> {
+pub(super) async fn compare(globals: &Globals) -> Result<Option<Result<BackupFacts, String>>> {
     let Some(location) = std::env::var("BACKUP").ok().filter(|location| !location.is_empty()) else {
         return Ok(None);
     };

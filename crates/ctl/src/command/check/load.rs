@@ -11,7 +11,7 @@ use tokio::sync::Mutex;
 use tokio::time::Instant;
 
 use crate::command::Session;
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Result};
 use crate::progress::{self, Progress};
 use crate::signals::Signals;
 
@@ -134,7 +134,7 @@ impl Load {
         session: &Session,
         clients: usize,
         signals: &mut Signals,
-    ) -> Outcome<Report> {
+    ) -> Result<Report> {
         let mut connected = Vec::with_capacity(clients);
         for _ in 0..clients {
             connected.push(session.connect().await?);

@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
 use super::agreement;
 use super::metrics_page::{self, ServerDetails};
-use crate::failure::Outcome;
+use crate::failure::Result;
 use crate::global::Globals;
 
 /// The time between the two readings of a member.
@@ -46,7 +46,7 @@ pub(super) async fn members(
     globals: &Globals,
     client: &Client,
     list: MemberListResponse,
-) -> Outcome<ClusterFacts> {
+) -> Result<ClusterFacts> {
     let mut urls = BTreeSet::from_iter(globals.endpoints().await?);
     let list = if is_of_proxy(&list) { real_list(client, &urls).await } else { Some(list) };
     let Some(list) = list else { return Ok(behind_proxy(client).await) };

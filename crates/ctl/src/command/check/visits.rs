@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::metrics_page::{self, ServerDetails};
 use super::probe;
-use crate::failure::Outcome;
+use crate::failure::Result;
 use crate::global::Globals;
 use crate::trouble;
 
@@ -24,7 +24,7 @@ const TIMEOUT: Duration = Duration::from_secs(4);
 /// A member logs each connection that closes before its handshake, so only a slow URL gets one.
 const TROUBLE_DELAY: Duration = Duration::from_millis(250);
 
-pub(super) async fn all(globals: &Globals) -> Outcome<Vec<Visit>> {
+pub(super) async fn all(globals: &Globals) -> Result<Vec<Visit>> {
     let mut given = Vec::new();
     for endpoint in globals.endpoints().await? {
         let url = with_scheme(globals, &endpoint)?;
@@ -86,7 +86,7 @@ async fn rejecting_tokens(
 }
 
 /// Writes an endpoint as a member would advertise it.
-fn with_scheme(globals: &Globals, endpoint: &str) -> Outcome<String> {
+fn with_scheme(globals: &Globals, endpoint: &str) -> Result<String> {
     Ok(match globals.tls()? {
         _ if endpoint.contains("://") || endpoint.starts_with("unix") => {
             endpoint.trim_end_matches('/').to_owned()
@@ -96,7 +96,7 @@ fn with_scheme(globals: &Globals, endpoint: &str) -> Outcome<String> {
     })
 }
 
-async fn visit_all(globals: &Globals, urls: Vec<String>, is_given: bool) -> Outcome<Vec<Visit>> {
+async fn visit_all(globals: &Globals, urls: Vec<String>, is_given: bool) -> Result<Vec<Visit>> {
     let options = globals.own_options(Vec::new())?;
     Ok(join_all(urls.into_iter().map(|url| Box::pin(visit(globals, &options, url, is_given)))).await)
 }

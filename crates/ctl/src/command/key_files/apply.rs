@@ -7,7 +7,7 @@ use client::{Client, Compare, Delete, Op, Put, Txn};
 use super::plan::{BATCH, ImportPlan, is_too_large, look_up};
 use super::spool::{SpooledKey, take_batch};
 use crate::command::Session;
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Result};
 use crate::go::quote;
 use crate::output::err_line;
 use crate::progress::{self, Progress};
@@ -17,7 +17,7 @@ use crate::signals::Signals;
 const ATOMIC_BYTES_MAX: usize = 16 << 20;
 
 /// Returns whether the import was atomic.
-pub(super) async fn apply(plan: &mut ImportPlan<'_>) -> Outcome<bool> {
+pub(super) async fn apply(plan: &mut ImportPlan<'_>) -> Result<bool> {
     let total = plan.changes();
     let (mut signals, mut written) = (Signals::listen()?, 0);
     let outcome = tokio::select! {
@@ -29,7 +29,7 @@ pub(super) async fn apply(plan: &mut ImportPlan<'_>) -> Outcome<bool> {
     outcome.map_err(|failure| failure.with_hint(state))
 }
 
-async fn write_all(plan: &mut ImportPlan<'_>, total: u64, written: &mut u64) -> Outcome<bool> {
+async fn write_all(plan: &mut ImportPlan<'_>, total: u64, written: &mut u64) -> Result<bool> {
     let ImportPlan { session, client, puts, deletes, largest: Some(largest), .. } = plan else {
         return Ok(true);
     };
@@ -65,7 +65,7 @@ async fn write_all(plan: &mut ImportPlan<'_>, total: u64, written: &mut u64) -> 
 }
 
 /// Returns `false` if these are several changes that do not fit one transaction.
-async fn write(session: &Session, client: &Client, changes: &[SpooledKey]) -> Outcome<bool> {
+async fn write(session: &Session, client: &Client, changes: &[SpooledKey]) -> Result<bool> {
     match session.within(client.txn(transaction(changes))).await {
         Ok(response) if response.succeeded => Ok(true),
         Ok(response) => {

@@ -9,7 +9,7 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 
 use super::{FileEntry, file_error};
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Result};
 use crate::go::quote;
 use crate::output::err_line;
 
@@ -122,12 +122,12 @@ impl KeyPath {
 }
 
 /// Passes each file to `add`. Symbolic links are followed inside the directory.
-pub(super) fn read(root: &Path, prefix: &[u8], add: &mut dyn FnMut(FileEntry) -> Outcome) -> Outcome {
+pub(super) fn read(root: &Path, prefix: &[u8], add: &mut dyn FnMut(FileEntry) -> Result) -> Result {
     walk(root, prefix, &[&root.canonicalize().map_err(file_error(root))?], add)
 }
 
 /// `parents` are the real paths from the root to `dir`.
-fn walk(dir: &Path, prefix: &[u8], parents: &[&Path], add: &mut dyn FnMut(FileEntry) -> Outcome) -> Outcome {
+fn walk(dir: &Path, prefix: &[u8], parents: &[&Path], add: &mut dyn FnMut(FileEntry) -> Result) -> Result {
     for entry in fs::read_dir(dir).map_err(file_error(dir))? {
         let name = entry.map_err(file_error(dir))?.file_name();
         let path = dir.join(&name);

@@ -13,7 +13,7 @@ use super::{file_error, json, keys, next_page};
 use crate::command::du::is_json;
 use crate::command::get::pages_of;
 use crate::command::{Command, Invocation, Session};
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Result};
 use crate::files::ScratchDir;
 use crate::flags::Flag;
 use crate::go::quote;
@@ -52,7 +52,7 @@ struct Export<'a> {
     leased: u64,
 }
 
-async fn run(invocation: Invocation) -> Outcome {
+async fn run(invocation: Invocation) -> Result {
     let [prefix] = &invocation.args().to_vec()[..] else {
         return Err(Failure::bad_args("export needs one prefix as its argument; for a directory, add --dir"));
     };
@@ -84,7 +84,7 @@ async fn run(invocation: Invocation) -> Outcome {
 
 impl Export<'_> {
     /// Passes each page of keys without a lease to `visit`, and counts them.
-    async fn scan(&mut self, mut visit: impl FnMut(&[KeyValue]) -> Outcome) -> Outcome {
+    async fn scan(&mut self, mut visit: impl FnMut(&[KeyValue]) -> Result) -> Result {
         let mut pages = pages_of(self.client, self.prefix, self.revision);
         (self.exported, self.leased) = (0, 0);
         while let Some(mut page) = next_page(self.session, self.client, &mut pages).await? {
@@ -96,7 +96,7 @@ impl Export<'_> {
     }
 
     /// The output of a failed export lacks its end, so no import takes it for complete.
-    async fn write_json(&mut self) -> Outcome {
+    async fn write_json(&mut self) -> Result {
         out(json::start(self.prefix, self.revision))?;
         let mut is_first = true;
         let mut line = |kv: &KeyValue| json::line(&kv.key, &kv.value, std::mem::take(&mut is_first));
@@ -105,7 +105,7 @@ impl Export<'_> {
     }
 
     /// The directory gets its name when it is complete, because `import --prune` would delete what it lacks.
-    async fn write_directory(&mut self, dir: &Path) -> Outcome {
+    async fn write_directory(&mut self, dir: &Path) -> Result {
         let is_free = match fs::read_dir(dir) {
             Ok(mut entries) => entries.next().is_none(),
             Err(error) if error.kind() == ErrorKind::NotFound => true,
@@ -130,7 +130,7 @@ impl Export<'_> {
         fs::rename(&root, dir).map_err(file_error(dir))
     }
 
-    async fn check_paths(&mut self) -> Outcome {
+    async fn check_paths(&mut self) -> Result {
         let (mut paths, mut unfit) = (KeyPaths::new(self.prefix), 0);
         let check = |page: &[KeyValue]| {
             for (kv, why) in page.iter().filter_map(|kv| Some((kv, paths.next(&kv.key).err()?))) {

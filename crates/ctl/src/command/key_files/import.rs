@@ -11,7 +11,7 @@ use super::spool::{Spool, SpooledKey};
 use super::{FileEntry, apply, directory, file_error, json};
 use crate::command::du::is_json;
 use crate::command::{Command, Invocation, say};
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Result};
 use crate::flags::{Flag, Parsed};
 use crate::go::{printable, quote};
 
@@ -49,7 +49,7 @@ pub(crate) static COMMAND: Command = Command::new(
     Flag::bool("prune", "delete the keys with the prefix that the input lacks"),
 ]);
 
-async fn run(invocation: Invocation) -> Outcome {
+async fn run(invocation: Invocation) -> Result {
     let [source] = invocation.args() else {
         return Err(Failure::bad_args("import needs one argument: a file, a directory, or - for stdin"));
     };
@@ -84,7 +84,7 @@ async fn run(invocation: Invocation) -> Outcome {
     ))
 }
 
-fn prefix(parsed: &Parsed, prunes: bool) -> Outcome<Option<Vec<u8>>> {
+fn prefix(parsed: &Parsed, prunes: bool) -> Result<Option<Vec<u8>>> {
     let mut prefixes = parsed.all("prefix");
     prefixes.dedup();
     match &prefixes[..] {
@@ -100,7 +100,7 @@ fn prefix(parsed: &Parsed, prunes: bool) -> Outcome<Option<Vec<u8>>> {
     }
 }
 
-fn read(source: &Path, prefix: Option<&[u8]>) -> Outcome<(Spool, InputSummary)> {
+fn read(source: &Path, prefix: Option<&[u8]>) -> Result<(Spool, InputSummary)> {
     let mut input = Spool::default();
     let mut add = |FileEntry { key, value }| input.push(SpooledKey { key, value, mod_revision: 0 });
     if source.is_dir() {
@@ -135,7 +135,7 @@ fn read(source: &Path, prefix: Option<&[u8]>) -> Outcome<(Spool, InputSummary)> 
 }
 
 /// Returns a key of the input, if it has any.
-fn validate(input: &mut Spool, summary: &InputSummary, prunes: bool) -> Outcome<Option<Vec<u8>>> {
+fn validate(input: &mut Spool, summary: &InputSummary, prunes: bool) -> Result<Option<Vec<u8>>> {
     let (prefix, mut last) = (summary.prefix.as_deref().unwrap_or_default(), None);
     for entry in input.sorted() {
         let key = entry?.key;

@@ -10,7 +10,7 @@ use super::{directory, keys, next_page, read_error};
 use crate::command::Session;
 use crate::command::get::pages_of;
 use crate::command::history::diff;
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Result};
 use crate::go::{printable, quote};
 use crate::output::{err_line, out};
 
@@ -44,7 +44,7 @@ pub(super) struct ImportPlan<'a> {
 
 impl<'a> ImportPlan<'a> {
     /// Learns the revision from a key of the input, because the user may not be permitted to read others.
-    pub(super) async fn new(session: &'a Session, client: &'a Client, key: Option<Vec<u8>>) -> Outcome<Self> {
+    pub(super) async fn new(session: &'a Session, client: &'a Client, key: Option<Vec<u8>>) -> Result<Self> {
         let header = match key {
             Some(key) => session.within(client.get(key).count_only()).await?.header,
             None => None,
@@ -64,7 +64,7 @@ impl<'a> ImportPlan<'a> {
         })
     }
 
-    pub(super) async fn add_puts(&mut self, input: &mut Spool) -> Outcome {
+    pub(super) async fn add_puts(&mut self, input: &mut Spool) -> Result {
         let (mut input, mut edited) = (input.sorted().peekable(), None);
         while input.peek().is_some() {
             let batch = take_batch(&mut input, BATCH)?;
@@ -103,7 +103,7 @@ impl<'a> ImportPlan<'a> {
         Ok(())
     }
 
-    pub(super) async fn add_deletes(&mut self, input: &mut Spool, prefix: &[u8]) -> Outcome {
+    pub(super) async fn add_deletes(&mut self, input: &mut Spool, prefix: &[u8]) -> Result {
         let (mut input, mut pages) = (input.sorted(), pages_of(self.client, prefix, self.revision));
         let mut wanted = input.next().transpose()?;
         while let Some(page) = next_page(self.session, self.client, &mut pages).await? {
@@ -145,7 +145,7 @@ impl<'a> ImportPlan<'a> {
         }
     }
 
-    fn skip_leased(&mut self, key: &[u8]) -> Outcome {
+    fn skip_leased(&mut self, key: &[u8]) -> Result {
         self.counts.leased += 1;
         if self.shows_diff {
             out(format!("skip {} (has a lease)\n", printable(key)))?;
@@ -153,7 +153,7 @@ impl<'a> ImportPlan<'a> {
         Ok(())
     }
 
-    fn add(&mut self, mut change: SpooledKey, old: Option<&KeyValue>) -> Outcome {
+    fn add(&mut self, mut change: SpooledKey, old: Option<&KeyValue>) -> Result {
         change.mod_revision = old.map_or(0, |old| old.mod_revision);
         let (verb, count, spool) = match (&change.value, old) {
             (None, _) => ("delete", &mut self.counts.deleted, &mut self.deletes),

@@ -8,7 +8,7 @@ use std::ops::Range;
 use std::os::unix::fs::FileExt as _;
 
 use super::file_error;
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Result};
 
 const RUN_BYTES: usize = if cfg!(test) { 1000 } else { 16 << 20 };
 
@@ -41,7 +41,7 @@ pub(super) struct Spool {
 type SortedRun<'a> = Box<dyn Iterator<Item = io::Result<SpooledKey>> + 'a>;
 
 impl Spool {
-    pub(super) fn push(&mut self, key: SpooledKey) -> Outcome {
+    pub(super) fn push(&mut self, key: SpooledKey) -> Result {
         self.recent_bytes += key.weight();
         self.recent.push(key);
         if self.recent_bytes >= RUN_BYTES { self.write_run().map_err(failed) } else { Ok(()) }
@@ -66,7 +66,7 @@ impl Spool {
     }
 
     /// All keys in order.
-    pub(super) fn sorted(&mut self) -> impl Iterator<Item = Outcome<SpooledKey>> {
+    pub(super) fn sorted(&mut self) -> impl Iterator<Item = Result<SpooledKey>> {
         self.recent.sort_unstable();
         let mut runs: Vec<SortedRun<'_>> = vec![Box::new(self.recent.iter().cloned().map(Ok))];
         for (range, file) in self.runs.iter().zip(self.file.iter().cycle()) {
@@ -123,9 +123,9 @@ impl Read for FileRange<'_> {
 
 /// Takes the next keys, up to a number and a weight, but at least one.
 pub(super) fn take_batch(
-    keys: &mut std::iter::Peekable<impl Iterator<Item = Outcome<SpooledKey>>>,
+    keys: &mut std::iter::Peekable<impl Iterator<Item = Result<SpooledKey>>>,
     (count_max, weight_max): (usize, usize),
-) -> Outcome<Vec<SpooledKey>> {
+) -> Result<Vec<SpooledKey>> {
     let (mut batch, mut weight) = (Vec::new(), 0);
     while let Some(key) = keys.next_if(|key| {
         weight += key.as_ref().map_or(0, SpooledKey::weight);
@@ -152,7 +152,7 @@ mod tests {
             });
             spool.push(expected[expected.len() - 1].clone()).unwrap();
             expected.sort();
-            assert_eq!(spool.sorted().collect::<Outcome<Vec<_>>>().unwrap(), expected);
+            assert_eq!(spool.sorted().collect::<Result<Vec<_>>>().unwrap(), expected);
         }
         assert!(spool.runs.len() > 10 && spool.recent_bytes < RUN_BYTES);
     }

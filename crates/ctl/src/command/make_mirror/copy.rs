@@ -4,13 +4,13 @@ use client::{Client, Error, Pages};
 
 use super::destination::Destination;
 use super::persist::persist;
-use crate::failure::Outcome;
+use crate::failure::Result;
 
 /// The number of keys in the first page.
 const PAGE: u32 = 1000;
 
 /// Copies all keys at one revision, and returns that revision.
-pub(super) async fn everything(source: &Client, destination: &Destination<'_>, prefix: &str) -> Outcome<i64> {
+pub(super) async fn everything(source: &Client, destination: &Destination<'_>, prefix: &str) -> Result<i64> {
     let mut pages = source.get(prefix.to_owned()).prefix().pages(PAGE).byte_budget(Pages::BYTE_BUDGET);
     let mut revision = 0;
     while let Some(page) = persist(async || pages.next().await).await? {

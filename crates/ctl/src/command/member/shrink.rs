@@ -7,7 +7,7 @@ use api::MemberId;
 use api::etcdserverpb::Member;
 
 use crate::command::{Command, Invocation, Session, say};
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Result};
 
 pub(super) static COMMAND: Command = Command::new(
     "shrink",
@@ -28,7 +28,7 @@ fn pairs(list: &str) -> impl Iterator<Item = (&str, &str)> {
     list.split(',').filter_map(|pair| pair.split_once('='))
 }
 
-async fn shrink(invocation: Invocation) -> Outcome {
+async fn shrink(invocation: Invocation) -> Result {
     if invocation.args().len() != 2 {
         return Err(Failure::bad_args("member shrink expects the arguments <old list> <new list>"));
     }
@@ -56,7 +56,7 @@ async fn shrink(invocation: Invocation) -> Outcome {
 }
 
 /// Removes a member with one of these peer URLs. Returns whether there was one.
-async fn remove_one(session: &Session, urls: &BTreeSet<&str>) -> Outcome<bool> {
+async fn remove_one(session: &Session, urls: &BTreeSet<&str>) -> Result<bool> {
     let client = session.connect().await?;
     let members = session.within(client.members()).await?.members;
     let is_dropped = |member: &&Member| member.peer_ur_ls.iter().any(|url| urls.contains(url.as_str()));

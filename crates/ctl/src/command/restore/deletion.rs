@@ -8,7 +8,7 @@ use client::{Client, Error, FilterType, Pages};
 
 use crate::command::Session;
 use crate::command::history::{Replay, since_compaction};
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Result};
 use crate::go::quote;
 use crate::output::err_line;
 
@@ -44,7 +44,7 @@ impl Deletion {
         session: &Session,
         client: &Client,
         prefix: &[u8],
-    ) -> Outcome {
+    ) -> Result {
         self.others.retain(|key, _| !self.keys.contains_key(key));
         if !self.others.is_empty() {
             each_key(session, client, prefix, 0, |key| _ = self.others.remove(key)).await?;
@@ -80,7 +80,7 @@ pub(super) async fn find(
     client: &Client,
     prefix: &[u8],
     scope: Scope,
-) -> Outcome<Deletion> {
+) -> Result<Deletion> {
     match scope {
         Scope::Latest => latest(session, client, prefix).await,
         Scope::At(revision) => within(session, client, prefix, revision..=revision).await,
@@ -90,7 +90,7 @@ pub(super) async fn find(
 
 /// The latest deletion. If that deleted a single key, the user may mean an earlier deletion of several keys. A
 /// wrong guess would bring back keys that were deleted on purpose, so the user has to choose.
-async fn latest(session: &Session, client: &Client, prefix: &[u8]) -> Outcome<Deletion> {
+async fn latest(session: &Session, client: &Client, prefix: &[u8]) -> Result<Deletion> {
     let until = current_revision(session, client, prefix, 0).await?;
     let read = async |compacted| {
         let mut candidates = Candidates::default();
@@ -123,7 +123,7 @@ async fn within(
     client: &Client,
     prefix: &[u8],
     revisions: RangeInclusive<i64>,
-) -> Outcome<Deletion> {
+) -> Result<Deletion> {
     let revision = *revisions.start();
     let explained = |error| failure(error, revision);
     let until = current_revision(session, client, prefix, revision - 1).await.map_err(explained)?;

@@ -15,7 +15,7 @@ use futures_util::{StreamExt as _, stream};
 use super::deletion::{self, Deletion, Scope};
 use super::terminating;
 use crate::command::{Session, say};
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Result};
 use crate::go::quote;
 use crate::output::err_line;
 use crate::printer::Format;
@@ -59,7 +59,7 @@ struct UndeleteReport<'a> {
     left_out: Vec<(&'a [u8], LeftOut)>,
 }
 
-pub(super) async fn undelete(session: &Session, prefix: &[u8], scope: Scope) -> Outcome {
+pub(super) async fn undelete(session: &Session, prefix: &[u8], scope: Scope) -> Result {
     if !matches!(session.format(), Format::Simple | Format::Json) {
         return Err(Failure::bad_feature(
             "undelete --prefix supports only the output formats simple and json",
@@ -152,7 +152,7 @@ impl UndeleteReport<'_> {
         self.left_out.iter().filter(move |(_, known)| *known == reason).map(|(key, _)| *key)
     }
 
-    fn print(&self, format: Format, is_since: bool) -> Outcome {
+    fn print(&self, format: Format, is_since: bool) -> Result {
         let (revision, deleted, restored) = (self.deletion.revision, self.deletion.keys.len(), self.restored);
         let mut others: Vec<_> = self.deletion.others.iter().collect();
         others.sort_by_key(|(_, revision)| -**revision);

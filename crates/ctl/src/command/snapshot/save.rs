@@ -11,7 +11,7 @@ use client::Client;
 use tokio::time::Instant;
 
 use super::super::{Command, Invocation, Session, say};
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Result};
 use crate::files::{self, PartFile};
 use crate::go;
 use crate::output::err_line;
@@ -25,7 +25,7 @@ pub(super) static COMMAND: Command =
 const TRAILER: u64 = 32;
 const SECTOR: u64 = 512;
 
-async fn run(invocation: Invocation) -> Outcome {
+async fn run(invocation: Invocation) -> Result {
     let [file] = invocation.args() else {
         return Err(Failure::bad_args("snapshot save expects one argument <filename>"));
     };
@@ -49,7 +49,7 @@ async fn run(invocation: Invocation) -> Outcome {
 
 /// Checks that the member answers. A snapshot has no timeout, so an unresponsive member would hang the
 /// command, as it does etcdctl.
-async fn ensure_an_answer(session: &Session, client: &Client) -> Outcome {
+async fn ensure_an_answer(session: &Session, client: &Client) -> Result {
     match session.within(client.status()).await {
         Err(client::Error::DeadlineExceeded) => Err(too_late()),
         // The snapshot request will report any other error.
@@ -62,7 +62,7 @@ fn too_late() -> Failure {
 }
 
 /// Receives a snapshot, and returns the version of the server.
-async fn save(client: &Client, path: &Path) -> Outcome<String> {
+async fn save(client: &Client, path: &Path) -> Result<String> {
     let part = PartFile::create(path).await?;
     let started = Instant::now();
     let endpoint = client.endpoints().join(",");
@@ -81,7 +81,7 @@ async fn save(client: &Client, path: &Path) -> Outcome<String> {
     Ok(version)
 }
 
-async fn receive(client: &Client, mut file: &File) -> Outcome<(u64, String)> {
+async fn receive(client: &Client, mut file: &File) -> Result<(u64, String)> {
     let mut waiting = Some(ElapsedTime::show("waiting while the member measures the snapshot"));
     let mut pieces = client.snapshot().await.map_err(refused)?;
     let (mut bytes, mut version) = (0, String::new());

@@ -6,7 +6,7 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use ctl::failure::Outcome;
+use ctl::failure::Result;
 use serde_json::Value;
 
 use super::problem::Problem;
@@ -56,7 +56,7 @@ impl CheckResult {
         changed: Option<&str>,
         changes_tls: bool,
         known: Vec<Problem>,
-    ) -> Outcome<Self> {
+    ) -> Result<Self> {
         if !census.has_quorum() {
             return Ok(Self { problems: known, gap: Some("no member shows a quorum".to_owned()) });
         }
@@ -78,8 +78,8 @@ impl CheckResult {
     fn combine(
         expected: &[&str],
         known: Vec<Problem>,
-        mut ask: impl FnMut(usize) -> Outcome<Result<CheckReport, String>>,
-    ) -> Outcome<Self> {
+        mut ask: impl FnMut(usize) -> Result<Result<CheckReport, String>>,
+    ) -> Result<Self> {
         let (mut problems, mut repeated, mut seen) = (known.clone(), Vec::new(), known);
         let (mut unchecked, mut has_report, mut error) = (expected.to_vec(), false, None);
         let mut slowness = Some(SLOW.to_owned());

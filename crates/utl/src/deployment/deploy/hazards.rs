@@ -1,6 +1,6 @@
 //! Settings with which a member starts and serves, but which lose data or break the cluster later. A deploy refuses them.
 
-use ctl::failure::Outcome;
+use ctl::failure::Result;
 use ctl::go;
 
 use super::host_plan::HostPlan;
@@ -8,7 +8,7 @@ use crate::deployment::hosts::{Census, DATA_DIR, ETC, MEMBER, REQUEST, shell_wor
 
 const FORCE: &str = "ETCD_FORCE_NEW_CLUSTER";
 
-pub(super) fn check(plan: &HostPlan<'_>, census: &Census, directory: &str) -> Outcome {
+pub(super) fn check(plan: &HostPlan<'_>, census: &Census, directory: &str) -> Result {
     let (host, installed, wanted) = (plan.host, &plan.member.installed, &plan.member.target.variables);
     if wanted.get(FORCE).is_some_and(|value| go::parse_bool(value) == Ok(true)) {
         return Err(host.failure(&format!(

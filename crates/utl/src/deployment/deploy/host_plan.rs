@@ -1,6 +1,6 @@
 //! What a deploy changes on one host. The script `install` checks and copies the files.
 
-use ctl::failure::Outcome;
+use ctl::failure::Result;
 
 use super::package::{Package, PackageChange};
 use super::restart_reasons::{ServiceTarget, Variables, differing};
@@ -71,7 +71,7 @@ impl<'a> HostPlan<'a> {
         index: usize,
         package: Option<&Package>,
         cluster_ids: &str,
-    ) -> Outcome<Self> {
+    ) -> Result<Self> {
         let package = package.map(|package| package.offer(host)).transpose()?.flatten();
         if package.is_none() && !host.try_run("id etcd-rs && command -v etcd-rs-ctl")?.is_success {
             return Err(host.failure("the host lacks the etcd-rs package; add --package FILE"));
@@ -128,7 +128,7 @@ impl<'a> HostPlan<'a> {
     }
 
     /// Changes the host, and starts or restarts its member without waiting for it.
-    pub(super) fn apply(&self) -> Outcome {
+    pub(super) fn apply(&self) -> Result {
         let (host, name) = (self.host, self.host.name());
         let install_package = |is_upgrade: bool| {
             let Some(package) = self.package.as_ref().filter(|change| change.from.is_some() == is_upgrade)
@@ -161,7 +161,7 @@ impl ServicePlan {
         files: &[String],
         has_package: bool,
         is_first: bool,
-    ) -> Outcome<Self> {
+    ) -> Result<Self> {
         let (process, installed) = (service.process(host)?, service.settings(host)?);
         let variables = match files.iter().any(|file| file == service.file) {
             true => env_file::values(&host.read(&format!("member/.new/{}", service.file))?),
@@ -191,7 +191,7 @@ impl ServicePlan {
     }
 
     /// Starts the service, or restarts it unless a package has just done so.
-    pub(super) fn renew_process(&self, host: &ClusterHost) -> Outcome {
+    pub(super) fn renew_process(&self, host: &ClusterHost) -> Result {
         let (service, process) = (self.target.service, self.target.service.process(host)?);
         if process.is_started() && self.target.differences(&process).is_empty() {
             return Ok(());
@@ -208,7 +208,7 @@ fn listed(checked: &str, kind: &str) -> Vec<String> {
 }
 
 /// Where the host will still differ from the directory, and what its member lacks or leaves behind.
-fn remarks(host: &ClusterHost, checked: &str, member: &ServicePlan) -> Outcome<Vec<String>> {
+fn remarks(host: &ClusterHost, checked: &str, member: &ServicePlan) -> Result<Vec<String>> {
     let mut lines = Vec::new();
     for file in listed(checked, "edited") {
         let mut line = format!("keep the host's edit of {ETC}/{file}");
@@ -250,7 +250,7 @@ fn remarks(host: &ClusterHost, checked: &str, member: &ServicePlan) -> Outcome<V
 
 /// Runs `install` after the script lines in `before`, and returns its stdout. A `noexec` directory cannot run it
 /// directly.
-fn install(host: &ClusterHost, before: &str, arguments: &str) -> Outcome<String> {
+fn install(host: &ClusterHost, before: &str, arguments: &str) -> Result<String> {
     let response = host.try_run_long(&format!("{before}sh member/install {arguments}"))?;
     if !response.is_success {
         return Err(host.failure(response.stderr.trim_start_matches("install: ")));

@@ -6,7 +6,7 @@
 //! it. But while a host has the problem *with* the directory's files, the healthy hosts get no change that may be
 //! the cause.
 
-use ctl::failure::{Failure, Outcome};
+use ctl::failure::{Failure, Result};
 use ctl::go;
 use ctl::output::err_line;
 
@@ -31,7 +31,7 @@ pub(super) struct Judge<'a> {
 }
 
 impl<'a> Judge<'a> {
-    pub(super) fn new(hosts: &'a [ClusterHost], plans: &'a [HostPlan<'a>], census: &Census) -> Outcome<Self> {
+    pub(super) fn new(hosts: &'a [ClusterHost], plans: &'a [HostPlan<'a>], census: &Census) -> Result<Self> {
         let mut judge = Self { hosts, plans, earlier: None, current: Vec::new(), gap: None };
         judge.check(census, None)?;
         judge.current.iter().for_each(warn);
@@ -40,7 +40,7 @@ impl<'a> Judge<'a> {
     }
 
     /// Updates the current problems. A check that cannot be made only warns, because load must not stop a rollout.
-    fn check(&mut self, census: &Census, changed: Option<&str>) -> Outcome {
+    fn check(&mut self, census: &Census, changed: Option<&str>) -> Result {
         // The change may have repaired the problems of its host.
         let mut known = std::mem::take(&mut self.current);
         known.retain(|problem| changed.is_none_or(|name| !problem.members().contains(&name)));
@@ -77,7 +77,7 @@ impl<'a> Judge<'a> {
         plan: &HostPlan<'_>,
         pending: &[&HostPlan<'_>],
         census: &Census,
-    ) -> Outcome {
+    ) -> Result {
         if census.members[plan.index].serving().is_err() || plan.is_downgrade() {
             return Ok(());
         }
@@ -109,7 +109,7 @@ impl<'a> Judge<'a> {
     }
 
     /// Fails if the cluster has a new problem after this plan. The census only selects the members to query, so it may be stale.
-    pub(super) fn check_after(&mut self, plan: &HostPlan<'_>, census: &Census) -> Outcome {
+    pub(super) fn check_after(&mut self, plan: &HostPlan<'_>, census: &Census) -> Result {
         let Some(earlier) = self.earlier.clone() else { return Ok(()) };
         let name = plan.host.name();
         self.check(census, Some(name))?;
@@ -132,7 +132,7 @@ impl<'a> Judge<'a> {
     }
 
     /// Fails if the members of this run still have a problem among themselves. The wait for the cluster covers the alarms.
-    pub(super) fn finish(&mut self) -> Outcome {
+    pub(super) fn finish(&mut self) -> Result {
         if self.gap.is_some() || !self.current.is_empty() {
             self.check(&Census::take(self.hosts)?, None)?;
         }

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use ctl::failure::{Failure, Outcome};
+use ctl::failure::{Failure, Result};
 
 use crate::deployment::hosts::Host;
 use crate::deployment::init::failed;
@@ -40,14 +40,14 @@ pub(super) struct PackageChange {
 }
 
 impl PackageFormat {
-    fn run(&self, host: &Host, action: &str) -> Outcome<String> {
+    fn run(&self, host: &Host, action: &str) -> Result<String> {
         let response = host.try_run_long(&format!("action={action}\n{}", self.script))?;
         if response.is_success { Ok(response.stdout) } else { Err(host.failure(&response.stderr)) }
     }
 }
 
 impl Package {
-    pub(super) fn read(path: &str) -> Outcome<Self> {
+    pub(super) fn read(path: &str) -> Result<Self> {
         let bytes = fs::read(path).map_err(failed(path.as_ref()))?;
         let format = FORMATS.iter().find(|format| bytes.starts_with(format.magic));
         let format = format
@@ -56,7 +56,7 @@ impl Package {
     }
 
     /// Uploads the package. `None` if the host has installed it already.
-    pub(super) fn offer(&self, host: &Host) -> Outcome<Option<PackageChange>> {
+    pub(super) fn offer(&self, host: &Host) -> Result<Option<PackageChange>> {
         host.upload("package", &self.bytes)?;
         let versions = self.format.run(host, "compare")?;
         let mut words = versions.split_whitespace();
@@ -72,7 +72,7 @@ impl Package {
 
 impl PackageChange {
     /// An upgrade restarts the services, and succeeds even if they fail.
-    pub(super) fn install(&self, host: &Host) -> Outcome {
+    pub(super) fn install(&self, host: &Host) -> Result {
         self.format.run(host, "install").map(drop)
     }
 }

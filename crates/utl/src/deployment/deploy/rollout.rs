@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use ctl::failure::{Failure, Outcome};
+use ctl::failure::{Failure, Result};
 use ctl::flags::Parsed;
 use ctl::output::err_line;
 
@@ -34,7 +34,7 @@ pub(super) struct Rollout<'a> {
 
 impl Rollout<'_> {
     /// Asks for confirmation or fails before the first change, if a restart would stop the writes.
-    pub(super) fn check(&mut self, plans: &[HostPlan<'_>], census: &Census) -> Outcome {
+    pub(super) fn check(&mut self, plans: &[HostPlan<'_>], census: &Census) -> Result {
         for plan in plans {
             let others = plans.iter().filter(|other| other.index != plan.index);
             let returning = others.filter(|other| census.members[other.index].serving().is_err()).count();
@@ -54,7 +54,7 @@ impl Rollout<'_> {
         plan: &HostPlan<'_>,
         census: &Census,
         returning: usize,
-    ) -> Outcome<Result<(), String>> {
+    ) -> Result<Result<(), String>> {
         let (member, name) = (&census.members[plan.index], plan.host.name());
         if !plan.member.restarts() || !member.process.is_ready() {
             return Ok(Ok(()));
@@ -89,7 +89,7 @@ impl Rollout<'_> {
         Ok(Ok(()))
     }
 
-    pub(super) fn run(&mut self, plans: &[HostPlan<'_>]) -> Outcome {
+    pub(super) fn run(&mut self, plans: &[HostPlan<'_>]) -> Result {
         let mut pending: Vec<&HostPlan<'_>> = plans.iter().collect();
         while !pending.is_empty() {
             let waits = self.waits;
@@ -124,7 +124,7 @@ impl Rollout<'_> {
         self.finish(plans)
     }
 
-    fn step(&mut self, plan: &HostPlan<'_>, census: &Census) -> Outcome {
+    fn step(&mut self, plan: &HostPlan<'_>, census: &Census) -> Result {
         if plan.has_changes() {
             plan.apply()?;
         }
@@ -139,7 +139,7 @@ impl Rollout<'_> {
     }
 
     /// Waits for the cluster, and then starts its backup, which needs that cluster.
-    fn finish(&mut self, plans: &[HostPlan<'_>]) -> Outcome {
+    fn finish(&mut self, plans: &[HostPlan<'_>]) -> Result {
         let census = Census::take(self.hosts)?;
         let idle = self.hosts.iter().zip(&census.members).filter(|(_, member)| !member.process.is_started());
         let idle: Vec<&str> = idle.map(|(host, _)| host.name()).collect();

@@ -2,7 +2,7 @@
 //! backup needs its keys.
 
 use backup::Keys;
-use ctl::failure::{Failure, Outcome};
+use ctl::failure::{Failure, Result};
 use ctl::flags::Parsed;
 use ctl::go;
 use ctl::output::err_line;
@@ -35,7 +35,7 @@ fn changes_password(plan: &HostPlan<'_>) -> bool {
 }
 
 /// Why root cannot log in with the password in a member's directory, and the step that sets that password.
-fn password_failure(plan: &HostPlan<'_>, census: &Census, directory: &str) -> Outcome<Option<Failure>> {
+fn password_failure(plan: &HostPlan<'_>, census: &Census, directory: &str) -> Result<Option<Failure>> {
     let Some(file) = password_file(plan) else { return Ok(None) };
     let Err(error) = census.log_in(plan.host, &format!("member/{file}"))? else { return Ok(None) };
     let path = format!("{directory}/{}/{file}", plan.host.name());
@@ -53,7 +53,7 @@ fn password_failure(plan: &HostPlan<'_>, census: &Census, directory: &str) -> Ou
 /// Fails if a host gets a new password that the cluster does not have. Without a quorum, each login fails.
 ///
 /// A deploy never sets the password. The file may be older than a `user passwd`, and may have leaked.
-pub(super) fn expect_new_password(plans: &[HostPlan<'_>], census: &Census, directory: &str) -> Outcome {
+pub(super) fn expect_new_password(plans: &[HostPlan<'_>], census: &Census, directory: &str) -> Result {
     for plan in plans.iter().filter(|plan| census.has_quorum() && changes_password(plan)) {
         password_failure(plan, census, directory)?.map_or(Ok(()), Err)?;
     }
@@ -62,7 +62,7 @@ pub(super) fn expect_new_password(plans: &[HostPlan<'_>], census: &Census, direc
 
 /// Checks the password of a cluster that serves. An unchanged file only causes a warning, because `user passwd` and a
 /// restore also change the password.
-pub(super) fn check_password(plans: &[HostPlan<'_>], census: &Census, directory: &str) -> Outcome {
+pub(super) fn check_password(plans: &[HostPlan<'_>], census: &Census, directory: &str) -> Result {
     expect_new_password(plans, census, directory)?;
     let uses_file = |plan: &&HostPlan<'_>| {
         let variables = &plan.member.target.variables;
@@ -80,7 +80,7 @@ pub(super) fn check_password(plans: &[HostPlan<'_>], census: &Census, directory:
 }
 
 /// Asks for confirmation before the hosts lose a key, unless the backup is readable without it.
-pub(super) fn check_backup_keys(plans: &[HostPlan<'_>], parsed: &Parsed, directory: &str) -> Outcome {
+pub(super) fn check_backup_keys(plans: &[HostPlan<'_>], parsed: &Parsed, directory: &str) -> Result {
     let mut checked = Vec::new();
     for plan in plans.iter().filter(|plan| !plan.is_first && plan.files.iter().any(|file| file == KEY_FILE)) {
         let (host, name) = (plan.host, plan.host.name());
@@ -104,7 +104,7 @@ pub(super) fn check_backup_keys(plans: &[HostPlan<'_>], parsed: &Parsed, directo
 }
 
 /// Verifies the backup that the host has used so far, with the directory's keys. The inner error says what has failed.
-fn verify(plan: &HostPlan<'_>) -> Outcome<Result<(), String>> {
+fn verify(plan: &HostPlan<'_>) -> Result<Result<(), String>> {
     let (host, settings) = (plan.host, &plan.member.installed);
     let Some(location) = settings.get(backup_location::READ) else { return Ok(Ok(())) };
     match saved_ends(host, settings, location)? {

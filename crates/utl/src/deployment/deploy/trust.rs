@@ -1,6 +1,6 @@
 //! CA files with which members would reject each other or their clients. Open connections hide that at first.
 
-use ctl::failure::{Failure, Outcome};
+use ctl::failure::{Failure, Result};
 
 use super::host_plan::HostPlan;
 use crate::deployment::hosts::{BACKUP, ClusterHost, ETC, MEMBER, Service};
@@ -13,7 +13,7 @@ type PemFile = (String, String);
 
 /// Fails if a CA file of the directory rejects a certificate of the directory. That needs no answer from a member, and
 /// ignores dates, so a renewal passes whatever the hosts have.
-pub(super) fn check_directory(directory: &ClusterDirectory, plans: &[HostPlan<'_>]) -> Outcome {
+pub(super) fn check_directory(directory: &ClusterDirectory, plans: &[HostPlan<'_>]) -> Result {
     let of_root = |file: &str| {
         let text = String::from_utf8_lossy(&directory.root_files[file]).into_owned();
         vec![(format!("root/{file}"), text)]
@@ -57,16 +57,16 @@ fn named_file(plan: &HostPlan<'_>, service: Service, variable: &str) -> Option<P
 
 /// Fails if a member that trusts another one now would not during or after the rollout. Their open connections would hide
 /// that until all hosts have the files.
-pub(super) fn check_rollout(hosts: &[ClusterHost], plans: &[HostPlan<'_>]) -> Outcome {
+pub(super) fn check_rollout(hosts: &[ClusterHost], plans: &[HostPlan<'_>]) -> Result {
     // The installed file, and the one that replaces it.
     let versions = |host: &ClusterHost, file: &str| {
         let is_copied = plans
             .iter()
             .any(|plan| plan.host.name() == host.name() && plan.files.iter().any(|changed| changed == file));
         let installed = host.attempt(|host| host.read(&format!("{ETC}/{file}")))?.unwrap_or_default();
-        Outcome::Ok([installed.clone(), if is_copied { host.member.text(file) } else { installed }])
+        Ok::<_, Failure>([installed.clone(), if is_copied { host.member.text(file) } else { installed }])
     };
-    let certificates = hosts.iter().map(|host| versions(host, "peer.crt")).collect::<Outcome<Vec<_>>>()?;
+    let certificates = hosts.iter().map(|host| versions(host, "peer.crt")).collect::<Result<Vec<_>>>()?;
     for host in hosts {
         let bundles = versions(host, "peer-ca.crt")?;
         for (other, certificates) in

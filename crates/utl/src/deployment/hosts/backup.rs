@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use backup::times;
-use ctl::failure::Outcome;
+use ctl::failure::Result;
 use serde_json::Value;
 
 use super::DATA_DIR;
@@ -56,7 +56,7 @@ pub(crate) fn scratch_directory(settings: &BTreeMap<String, String>) -> String {
 
 /// Fails unless the members of these hosts read the backup where its service writes it. A file may have been edited on a
 /// host, and a drop-in may override it.
-pub(crate) fn expect_one_location(hosts: &[&ClusterHost], directory: &str) -> Outcome {
+pub(crate) fn expect_one_location(hosts: &[&ClusterHost], directory: &str) -> Result {
     let mut found = Vec::new();
     for host in hosts {
         let (mut member, mut backup) = (MEMBER.settings(host)?, BTreeMap::new());
@@ -81,7 +81,7 @@ pub(crate) fn saved_ends(
     host: &Host,
     settings: &BTreeMap<String, String>,
     location: &str,
-) -> Outcome<Result<Vec<SavedPoint>, String>> {
+) -> Result<Result<Vec<SavedPoint>, String>> {
     let response = host.try_run_long(&as_service(settings, &format!("list {}", shell_word(location))))?;
     let Ok(json) = serde_json::from_str::<Value>(&response.stdout) else {
         return Ok(Err(format!(

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use ctl::failure::Outcome;
+use ctl::failure::Result;
 use ctl::output::err_line;
 use serde_json::Value;
 
@@ -56,7 +56,7 @@ pub(crate) struct Census {
 }
 
 impl MemberState {
-    pub(super) fn of(host: &ClusterHost) -> Outcome<Self> {
+    pub(super) fn of(host: &ClusterHost) -> Result<Self> {
         let process = MEMBER.process(host)?;
         let wanted = env_file::values(&host.member.text(MEMBER.file));
         let is_ready =
@@ -91,7 +91,7 @@ impl MemberState {
 }
 
 impl Census {
-    pub(crate) fn take(hosts: &[ClusterHost]) -> Outcome<Self> {
+    pub(crate) fn take(hosts: &[ClusterHost]) -> Result<Self> {
         let start = Instant::now();
         loop {
             let census = Self::take_once(hosts)?;
@@ -103,10 +103,10 @@ impl Census {
         }
     }
 
-    fn take_once(hosts: &[ClusterHost]) -> Outcome<Self> {
+    fn take_once(hosts: &[ClusterHost]) -> Result<Self> {
         let state =
             |host: &ClusterHost| Ok(host.attempt(MemberState::of)?.unwrap_or_else(MemberState::unknown));
-        let members = hosts.iter().map(state).collect::<Outcome<Vec<_>>>()?;
+        let members = hosts.iter().map(state).collect::<Result<Vec<_>>>()?;
         for (host, witness) in hosts.iter().zip(&members).filter(|(_, member)| member.serving().is_ok()) {
             let listed = host.attempt(|host| voters(host, witness, hosts, &members))?;
             if let Some((voters, serving_voters)) = listed.flatten() {
@@ -130,7 +130,7 @@ impl Census {
         &self,
         hosts: &[ClusterHost],
         attempt: usize,
-    ) -> Outcome<Result<Value, String>> {
+    ) -> Result<Result<Value, String>> {
         let members = hosts.iter().zip(&self.members).filter(|(host, _)| host.is_reached());
         let voters = members.filter(|(_, member)| member.serving().is_ok_and(|status| !status.is_learner));
         let report = voters.cycle().nth(attempt).map(|(host, member)| {
@@ -143,7 +143,7 @@ impl Census {
     }
 
     /// Logs in as root from a host, with the password in a file there. The inner error says why that fails.
-    pub(crate) fn log_in(&self, host: &ClusterHost, file: &str) -> Outcome<Result<(), String>> {
+    pub(crate) fn log_in(&self, host: &ClusterHost, file: &str) -> Result<Result<(), String>> {
         let serving = self.members.iter().filter(|member| member.serving().is_ok());
         let Some(member) = serving.max_by_key(|member| member.process.variable("ETCD_NAME") == host.name())
         else {
@@ -182,7 +182,7 @@ impl Census {
 }
 
 /// Whether the member certainly has no data, neither ours nor files of etcd that its start would convert.
-pub(crate) fn is_member_empty(host: &ClusterHost) -> Outcome<bool> {
+pub(crate) fn is_member_empty(host: &ClusterHost) -> Result<bool> {
     let directory = match MEMBER.process(host)?.environment.remove(DATA_DIR) {
         None if !MEMBER.other_settings(host)?.contains(DATA_DIR) => MEMBER.settings(host)?.remove(DATA_DIR),
         running => running,
@@ -196,7 +196,7 @@ pub(crate) fn is_member_empty(host: &ClusterHost) -> Outcome<bool> {
 }
 
 /// The cluster ids in the data of the hosts that are set up for this cluster, as words. The members need not run.
-pub(crate) fn cluster_ids(hosts: &[ClusterHost]) -> Outcome<String> {
+pub(crate) fn cluster_ids(hosts: &[ClusterHost]) -> Result<String> {
     let identity = |host: &ClusterHost| {
         let (found, wanted) = (MEMBER.settings(host)?, env_file::values(&host.member.text(MEMBER.file)));
         match found.get(DATA_DIR).filter(|_| found.get(TOKEN) == wanted.get(TOKEN)) {
@@ -206,7 +206,7 @@ pub(crate) fn cluster_ids(hosts: &[ClusterHost]) -> Outcome<String> {
             None => Ok(String::new()),
         }
     };
-    let identities = hosts.iter().map(|host| host.attempt(identity)).collect::<Outcome<Vec<_>>>()?;
+    let identities = hosts.iter().map(|host| host.attempt(identity)).collect::<Result<Vec<_>>>()?;
     let ids = identities.iter().flatten().filter_map(|identity| identity.split_whitespace().nth(1));
     Ok(Vec::from_iter(ids).join(" "))
 }
@@ -217,7 +217,7 @@ fn voters(
     witness: &MemberState,
     hosts: &[ClusterHost],
     members: &[MemberState],
-) -> Outcome<Option<(Vec<String>, BTreeSet<u64>)>> {
+) -> Result<Option<(Vec<String>, BTreeSet<u64>)>> {
     let Ok(list) = query(host, client_url(&witness.process), "member list")? else { return Ok(None) };
     let (mut voters, mut serving_voters) = (Vec::new(), BTreeSet::new());
     for voter in list["members"].as_array().into_iter().flatten().filter(|member| member["isLearner"] != true)
@@ -240,7 +240,7 @@ fn client_url(process: &Process) -> &str {
     process.variable("ETCD_ADVERTISE_CLIENT_URLS").split(',').next().unwrap_or_default()
 }
 
-fn status(host: &ClusterHost, url: &str) -> Outcome<Result<MemberStatus, String>> {
+fn status(host: &ClusterHost, url: &str) -> Result<Result<MemberStatus, String>> {
     let found = match query(host, url, "endpoint status")? {
         Ok(list) => list[0]["Status"].clone(),
         Err(error) => return Ok(Err(error)),
@@ -262,7 +262,7 @@ fn status(host: &ClusterHost, url: &str) -> Outcome<Result<MemberStatus, String>
 }
 
 /// Runs a command of `etcd-rs-ctl` as root. The inner error is that command's.
-fn query(host: &ClusterHost, url: &str, command: &str) -> Outcome<Result<Value, String>> {
+fn query(host: &ClusterHost, url: &str, command: &str) -> Result<Result<Value, String>> {
     query_through(host, "", url, command)
 }
 
@@ -272,7 +272,7 @@ fn query_through(
     prefix: &str,
     url: &str,
     command: &str,
-) -> Outcome<Result<Value, String>> {
+) -> Result<Result<Value, String>> {
     let response = host.try_run(&format!(
         "env -i PATH=\"$PATH\" {prefix} etcd-rs-ctl --endpoints={} --cacert=root/ca.crt --cert=root/client.crt \
          --key=root/client.key --dial-timeout=5s --command-timeout=5s --write-out=json {command}",

@@ -3,7 +3,7 @@
 use std::cell::Cell;
 use std::ops::Deref;
 
-use ctl::failure::Outcome;
+use ctl::failure::Result;
 use ctl::output::err_line;
 
 use super::host::Host;
@@ -26,7 +26,7 @@ impl ClusterHost {
 
     /// Runs a step. If it fails on a host that the run does not need, the run warns and gives that host up. The result is
     /// then `None`, also for all later steps.
-    pub(crate) fn attempt<T>(&self, step: impl FnOnce(&Self) -> Outcome<T>) -> Outcome<Option<T>> {
+    pub(crate) fn attempt<T>(&self, step: impl FnOnce(&Self) -> Result<T>) -> Result<Option<T>> {
         match self.is_reached().then(|| step(self)).transpose() {
             Err(failure) if !self.is_needed => {
                 err_line(format!("Warning: {}", failure.message.unwrap_or_default()));

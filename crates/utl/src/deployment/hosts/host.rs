@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use ctl::failure::{Failure, Outcome};
+use ctl::failure::{Failure, Result};
 use ctl::go;
 use ctl::output::err_line;
 use ctl::progress::{self, Progress};
@@ -32,7 +32,7 @@ pub(crate) struct Host {
 }
 
 impl Host {
-    pub(crate) fn connect(name: &str, address: &str, password: &mut Option<String>) -> Outcome<Self> {
+    pub(crate) fn connect(name: &str, address: &str, password: &mut Option<String>) -> Result<Self> {
         let place = if name == address { name.to_owned() } else { format!("{name} at {address}") };
         let connection = Connection::open(address, password)
             .map_err(|error| Failure::error(format!("cannot log in to {place}: {error}")))?;
@@ -51,7 +51,7 @@ impl Host {
     }
 
     /// Checks the host's tools, and takes its lock.
-    pub(crate) fn lock(&self) -> Outcome {
+    pub(crate) fn lock(&self) -> Result {
         self.run(
             "for tool in systemctl flock runuser; do
                 command -v $tool >/dev/null || { echo \"the host lacks $tool\" >&2; exit 1; }
@@ -93,39 +93,39 @@ impl Host {
         self.failure(text).with_hint(format!("The end of `journalctl -u {unit}` on {}:\n{log}", self.address))
     }
 
-    fn request(&self, script: &str, stdin: &[u8], limit: Option<Duration>) -> Outcome<Response<Vec<u8>>> {
+    fn request(&self, script: &str, stdin: &[u8], limit: Option<Duration>) -> Result<Response<Vec<u8>>> {
         let lost = |error: String| self.failure(&error).with_hint("Repeat the command to finish its job.");
         self.connection.request(script, stdin, limit).map_err(lost)
     }
 
     /// Returns the stdout of a script that must succeed.
-    fn exchange(&self, script: &str, stdin: &[u8]) -> Outcome<Vec<u8>> {
+    fn exchange(&self, script: &str, stdin: &[u8]) -> Result<Vec<u8>> {
         let Response { is_success, stdout, stderr } = self.request(script, stdin, self.limit)?;
         if is_success { Ok(stdout) } else { Err(self.failure(&stderr)) }
     }
 
     /// Runs a script, and fails only if the connection does. `$state` is a directory that lasts until the next boot.
-    pub(crate) fn try_run(&self, script: &str) -> Outcome<Response> {
+    pub(crate) fn try_run(&self, script: &str) -> Result<Response> {
         self.try_run_within(script, self.limit)
     }
 
     /// Like [`try_run`](Self::try_run), for a script that waits for a service, a package manager or a backup.
-    pub(crate) fn try_run_long(&self, script: &str) -> Outcome<Response> {
+    pub(crate) fn try_run_long(&self, script: &str) -> Result<Response> {
         self.try_run_within(script, self.long_limit)
     }
 
-    fn try_run_within(&self, script: &str, limit: Option<Duration>) -> Outcome<Response> {
+    fn try_run_within(&self, script: &str, limit: Option<Duration>) -> Result<Response> {
         let Response { is_success, stdout, stderr } = self.request(script, &[], limit)?;
         Ok(Response { is_success, stdout: String::from_utf8_lossy(&stdout).into_owned(), stderr })
     }
 
     /// Returns the stdout of a script that must succeed.
-    pub(crate) fn run(&self, script: &str) -> Outcome<String> {
+    pub(crate) fn run(&self, script: &str) -> Result<String> {
         Ok(String::from_utf8_lossy(&self.exchange(script, &[])?).into_owned())
     }
 
     /// Like [`try_run`](Self::try_run), for a long script that changes nothing. It ends with the connection.
-    pub(crate) fn try_run_job(&self, script: &str) -> Outcome<Response> {
+    pub(crate) fn try_run_job(&self, script: &str) -> Result<Response> {
         self.upload("job.sh", format!("trap 'exit 1' TERM\n{script}\n").as_bytes())?;
         self.run("rm -f job.status; setsid sh -c 'echo $$ >job; sh -eu job.sh; echo $? >job.status' >job.out 2>job.err 9>&- &")?;
         while !self
@@ -136,7 +136,7 @@ impl Host {
     }
 
     /// A missing file is empty.
-    pub(crate) fn read(&self, path: &str) -> Outcome<String> {
+    pub(crate) fn read(&self, path: &str) -> Result<String> {
         self.run(&format!("[ ! -e {path} ] || cat {path}", path = shell_word(path)))
     }
 
@@ -153,7 +153,7 @@ impl Host {
     }
 
     /// Writes a file in the connection's private directory.
-    pub(crate) fn upload(&self, path: &str, bytes: &[u8]) -> Outcome {
+    pub(crate) fn upload(&self, path: &str, bytes: &[u8]) -> Result {
         let (mut progress, parts) = (Progress::logged("uploading"), bytes.chunks(PART_BYTES));
         let (path, count) = (shell_word(path), parts.len() as u64);
         for (done, part) in (0..).zip(parts.chain(bytes.is_empty().then_some(bytes))) {
@@ -167,13 +167,13 @@ impl Host {
         Ok(())
     }
 
-    pub(crate) fn upload_directory(&self, directory: &str, files: &BTreeMap<String, Vec<u8>>) -> Outcome {
+    pub(crate) fn upload_directory(&self, directory: &str, files: &BTreeMap<String, Vec<u8>>) -> Result {
         self.run(&format!("mkdir {directory}"))?;
         files.iter().try_for_each(|(file, bytes)| self.upload(&format!("{directory}/{file}"), bytes))
     }
 
     /// The host's clock, in milliseconds since 1970. The times of a backup come from a host, too.
-    pub(crate) fn now(&self) -> Outcome<i64> {
+    pub(crate) fn now(&self) -> Result<i64> {
         let text = self.run("date +%s%N")?;
         text.trim()
             .parse::<i64>()

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ctl::failure::{Failure, Outcome};
+use ctl::failure::{Failure, Result};
 
 use super::host::{ETC, Host};
 use crate::deployment::init::env_file;
@@ -76,21 +76,21 @@ impl Process {
 }
 
 impl Service {
-    pub(crate) fn process(self, host: &Host) -> Outcome<Process> {
+    pub(crate) fn process(self, host: &Host) -> Result<Process> {
         Ok(Process::parse(&host.run(&format!("unit={}\n{}", self.unit, include_str!("process.sh")))?))
     }
 
-    pub(crate) fn settings_text(self, host: &Host) -> Outcome<String> {
+    pub(crate) fn settings_text(self, host: &Host) -> Result<String> {
         host.read(&format!("{ETC}/{}", self.file))
     }
 
     /// The variables that the service gets at its next start.
-    pub(crate) fn settings(self, host: &Host) -> Outcome<BTreeMap<String, String>> {
+    pub(crate) fn settings(self, host: &Host) -> Result<BTreeMap<String, String>> {
         Ok(env_file::values(&self.settings_text(host)?))
     }
 
     /// The text of the variables that drop-ins give the service.
-    pub(crate) fn other_settings(self, host: &Host) -> Outcome<String> {
+    pub(crate) fn other_settings(self, host: &Host) -> Result<String> {
         let Self { unit, file, .. } = self;
         host.run(&format!(
             "systemctl show --value --property=Environment {unit}
@@ -115,7 +115,7 @@ impl Service {
     }
 
     /// The last line that a process has logged.
-    pub(super) fn last_line(self, host: &Host, process: &Process) -> Outcome<String> {
+    pub(super) fn last_line(self, host: &Host, process: &Process) -> Result<String> {
         let (unit, pid) = (self.unit, process.pid);
         let log =
             host.try_run(&format!("journalctl --unit={unit} _PID={pid} --lines=1 --output=cat --no-pager"))?;
@@ -123,7 +123,7 @@ impl Service {
     }
 
     /// The variables that the running member has not recognized. Only its own release knows which ones exist.
-    pub(crate) fn unknown_variables(self, host: &Host) -> Outcome<Vec<String>> {
+    pub(crate) fn unknown_variables(self, host: &Host) -> Result<Vec<String>> {
         let (unit, pid) = (self.unit, self.process(host)?.pid);
         let found = host.try_run(&format!(
             "journalctl --unit={unit} _PID={pid} --boot --output=cat --no-pager | head -n 300 |

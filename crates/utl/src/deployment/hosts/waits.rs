@@ -3,7 +3,7 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use ctl::failure::{Failure, Outcome};
+use ctl::failure::{Failure, Result};
 use ctl::output::err_line;
 use ctl::progress::Progress;
 use diagnosis::{BackupFacts, SavedEnd};
@@ -38,8 +38,8 @@ impl Waits<'_> {
     pub(crate) fn poll<T>(
         self,
         what: &str,
-        mut attempt: impl FnMut() -> Outcome<Result<T, String>>,
-    ) -> Outcome<Result<T, String>> {
+        mut attempt: impl FnMut() -> Result<Result<T, String>>,
+    ) -> Result<Result<T, String>> {
         let (start, mut progress) = (Instant::now(), Progress::logged("waiting"));
         let result = loop {
             let tried = Instant::now();
@@ -61,7 +61,7 @@ impl Waits<'_> {
     }
 
     /// Waits until a member serves. It watches `others`, too, because the member may need them.
-    pub(crate) fn serving(self, host: &ClusterHost, others: &[&ClusterHost]) -> Outcome<MemberStatus> {
+    pub(crate) fn serving(self, host: &ClusterHost, others: &[&ClusterHost]) -> Result<MemberStatus> {
         self.try_serving(host, others)?
             .map_err(|reason| self.timed_out(MEMBER, host, "does not serve", &reason))
     }
@@ -71,12 +71,12 @@ impl Waits<'_> {
         self,
         host: &ClusterHost,
         others: &[&ClusterHost],
-    ) -> Outcome<Result<MemberStatus, String>> {
+    ) -> Result<Result<MemberStatus, String>> {
         let hosts: Vec<&ClusterHost> =
             others.iter().copied().filter(|other| other.name() != host.name()).chain([host]).collect();
         // Remember the last log lines, so that a restore that failed before this command does not end the wait.
         let last_line = |host: &&ClusterHost| MEMBER.last_line(host, &MEMBER.process(host)?);
-        let earlier = hosts.iter().map(last_line).collect::<Outcome<Vec<_>>>()?;
+        let earlier = hosts.iter().map(last_line).collect::<Result<Vec<_>>>()?;
         self.poll(host.name(), || {
             let state = MemberState::of(host)?;
             if state.serving().is_err() {
@@ -90,7 +90,7 @@ impl Waits<'_> {
     }
 
     /// The error for a member that does not serve in time. Without a quorum, that member may be the only healthy one.
-    fn not_serving(self, hosts: &[ClusterHost], host: &ClusterHost, reason: &str) -> Outcome<Failure> {
+    fn not_serving(self, hosts: &[ClusterHost], host: &ClusterHost, reason: &str) -> Result<Failure> {
         let census = Census::take(hosts)?;
         if census.has_quorum() || census.looks_ready() {
             return Ok(self.timed_out(MEMBER, host, "does not serve", reason));
@@ -120,7 +120,7 @@ impl Waits<'_> {
         Ok(Failure { message: Some(text), ..MEMBER.failure(empty.first().unwrap_or(&host), "") })
     }
 
-    fn expect_progress(self, host: &ClusterHost, earlier: &str) -> Outcome {
+    fn expect_progress(self, host: &ClusterHost, earlier: &str) -> Result {
         let process = MEMBER.process(host)?;
         if process.is_down() {
             return Err(MEMBER.failure(host, MEMBER_ENDED));
@@ -142,7 +142,7 @@ impl Waits<'_> {
     }
 
     /// Watches a member that cannot become ready alone, long enough to see a failure. Returns early if it is ready.
-    pub(crate) fn started(self, host: &ClusterHost, watched: Duration) -> Outcome {
+    pub(crate) fn started(self, host: &ClusterHost, watched: Duration) -> Result {
         let mut since = None;
         let started = self.poll(host.name(), || {
             let process = MEMBER.process(host)?;
@@ -160,7 +160,7 @@ impl Waits<'_> {
     }
 
     /// Waits until the `required` members serve as one cluster without an alarm. Returns the status of one of them.
-    pub(crate) fn cluster(self, hosts: &[ClusterHost], required: &[&ClusterHost]) -> Outcome<MemberStatus> {
+    pub(crate) fn cluster(self, hosts: &[ClusterHost], required: &[&ClusterHost]) -> Result<MemberStatus> {
         for host in required {
             if let Err(reason) = self.try_serving(host, required)? {
                 return Err(self.not_serving(hosts, host, &reason)?);
@@ -199,7 +199,7 @@ impl Waits<'_> {
     }
 
     /// Waits until the backup on this host follows the cluster, by the rule of `check cluster`.
-    pub(crate) fn backup(self, host: &ClusterHost, status: &MemberStatus) -> Outcome {
+    pub(crate) fn backup(self, host: &ClusterHost, status: &MemberStatus) -> Result {
         let (settings, start) = (BACKUP.settings(host)?, Instant::now());
         let followed = self.poll("the backup", || {
             let process = BACKUP.process(host)?;

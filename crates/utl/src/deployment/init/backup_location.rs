@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ctl::failure::{Failure, Outcome};
+use ctl::failure::{Failure, Result};
 
 use super::next_steps::quoted;
 use super::shared_files::CREDENTIALS;
@@ -34,7 +34,7 @@ pub(crate) struct HostVariables<'a> {
 
 /// Fails unless each member reads where the backup writes. Another host may mount a directory under another path, and may
 /// reach a bucket through another endpoint. The error quotes no value, because a URL may have a password.
-pub(crate) fn expect_one(hosts: &[HostVariables<'_>], directory: &str) -> Outcome {
+pub(crate) fn expect_one(hosts: &[HostVariables<'_>], directory: &str) -> Result {
     for writer in hosts {
         let Some(written) = writer.backup.get(WRITTEN).map(|location| plain(location)) else { continue };
         for reader in hosts {
@@ -62,7 +62,7 @@ pub(crate) fn expect_one(hosts: &[HostVariables<'_>], directory: &str) -> Outcom
 
 impl DirectoryUpdate {
     /// Checks the members' files. `requested` is the location of `--backup`, which no variable may override.
-    pub(super) fn expect_one_location(&self, requested: Option<&str>) -> Outcome {
+    pub(super) fn expect_one_location(&self, requested: Option<&str>) -> Result {
         let mut hosts = Vec::new();
         for name in self.plan.members.keys() {
             let read = |file: &str| self.changes.read_text(&format!("{name}/{file}"));

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use ctl::failure::{Failure, Outcome};
+use ctl::failure::{Failure, Result};
 
 use super::file_changes::clean_text;
 use super::request::{InitRequest, PLAN_FILE, ROOT};
@@ -32,19 +32,19 @@ pub(crate) struct MemberDirectory {
 
 impl ClusterDirectory {
     /// Derives the members' files as `init DIRECTORY` does. A dry run keeps them in memory.
-    pub(crate) fn open(path: &Path, is_dry_run: bool) -> Outcome<Self> {
+    pub(crate) fn open(path: &Path, is_dry_run: bool) -> Result<Self> {
         Self::derive(&InitRequest { directory: path.to_owned(), ..InitRequest::default() }, is_dry_run)
     }
 
     /// A restore ships no files, so it writes none, and a missing source does not stop it.
-    pub(crate) fn open_for_restore(path: &Path) -> Outcome<Self> {
+    pub(crate) fn open_for_restore(path: &Path) -> Result<Self> {
         Self::derive(
             &InitRequest { directory: path.to_owned(), is_for_restore: true, ..InitRequest::default() },
             true,
         )
     }
 
-    fn derive(request: &InitRequest, is_dry_run: bool) -> Outcome<Self> {
+    fn derive(request: &InitRequest, is_dry_run: bool) -> Result<Self> {
         let path = &request.directory;
         if !path.join(PLAN_FILE).exists() {
             let path = path.display();
@@ -61,7 +61,7 @@ impl ClusterDirectory {
                 let bytes = update.changes.read(&name)?.ok_or_else(missing)?;
                 Ok((file, str::from_utf8(&bytes).ok().map(clean_text).map_or(bytes, String::into_bytes)))
             };
-            files.into_iter().map(read_file).collect::<Outcome<BTreeMap<_, _>>>()
+            files.into_iter().map(read_file).collect::<Result<BTreeMap<_, _>>>()
         };
         let mut members = Vec::new();
         for (name, address) in &update.plan.members {

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ctl::failure::{Failure, Outcome};
+use ctl::failure::{Failure, Result};
 use serde::{Deserialize, Serialize};
 
 use super::checksum;
@@ -28,12 +28,12 @@ pub(super) struct Derivation {
 }
 
 impl Derivation {
-    pub(super) fn read(changes: &FileChanges) -> Outcome<Self> {
+    pub(super) fn read(changes: &FileChanges) -> Result<Self> {
         let Some(text) = changes.read_text(DERIVATION_FILE)? else { return Ok(Self::default()) };
         serde_json::from_str(&text).map_err(|error| changes.invalid(DERIVATION_FILE, error))
     }
 
-    pub(super) fn store(&self, changes: &mut FileChanges) -> Outcome {
+    pub(super) fn store(&self, changes: &mut FileChanges) -> Result {
         let json = serde_json::to_string_pretty(self).map_err(Failure::error)?;
         changes.replace(DERIVATION_FILE, json + "\n", PRIVATE);
         Ok(())
@@ -41,7 +41,7 @@ impl Derivation {
 
     /// Fails if a source that the last run has used is missing, as in a checkout that ignores it. A new source would replace
     /// the hosts' settings by the defaults, or their secret by another one.
-    pub(super) fn expect_sources(&self, changes: &FileChanges, plan: &ClusterPlan) -> Outcome {
+    pub(super) fn expect_sources(&self, changes: &FileChanges, plan: &ClusterPlan) -> Result {
         let missing = |name: &str, remedy: &str| {
             let text =
                 format!("the file is missing, although {DERIVATION_FILE} lists it. Nothing was changed");
@@ -79,9 +79,9 @@ impl Derivation {
         changes: &FileChanges,
         plan: &ClusterPlan,
         file: &str,
-    ) -> Outcome<Option<Vec<u8>>> {
+    ) -> Result<Option<Vec<u8>>> {
         let copies = plan.members.keys().map(|name| changes.read(&format!("{name}/{file}")));
-        let mut copies = copies.collect::<Outcome<Vec<_>>>()?.into_iter().flatten();
+        let mut copies = copies.collect::<Result<Vec<_>>>()?.into_iter().flatten();
         Ok(copies.find(|copy| self.files.get(file).is_none_or(|given| *given == checksum(copy))))
     }
 

@@ -6,7 +6,7 @@ use std::io::{self, ErrorKind, Write as _};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
-use ctl::failure::{Failure, Outcome};
+use ctl::failure::{Failure, Result};
 use ctl::go;
 use durable::PartialFile;
 
@@ -49,7 +49,7 @@ impl FileChanges {
     }
 
     /// `None` if the file is missing.
-    pub(super) fn read(&self, name: &str) -> Outcome<Option<Vec<u8>>> {
+    pub(super) fn read(&self, name: &str) -> Result<Option<Vec<u8>>> {
         let path = self.path(name);
         match self.pending(name) {
             Some(FileChange::Contents { bytes, .. }) => Ok(Some(bytes.clone())),
@@ -59,7 +59,7 @@ impl FileChanges {
     }
 
     /// The [clean text](clean_text) of a file. CR alone ends a line, too, as for systemd.
-    pub(super) fn read_text(&self, name: &str) -> Outcome<Option<String>> {
+    pub(super) fn read_text(&self, name: &str) -> Result<Option<String>> {
         let Some(bytes) = self.read(name)? else { return Ok(None) };
         let text = str::from_utf8(&bytes).ok().filter(|text| !text.contains('\0'));
         let text = text.ok_or_else(|| self.invalid(name, "this is not UTF-8 text; save it as UTF-8"))?;
@@ -67,7 +67,7 @@ impl FileChanges {
     }
 
     /// The files in a subdirectory, without the leftovers that `install` skips, too.
-    pub(super) fn files_in(&self, subdirectory: &str) -> Outcome<BTreeSet<String>> {
+    pub(super) fn files_in(&self, subdirectory: &str) -> Result<BTreeSet<String>> {
         let path = self.path(subdirectory);
         let mut files: BTreeSet<String> = self.names_in(subdirectory).map(str::to_owned).collect();
         match fs::read_dir(&path) {
@@ -98,7 +98,7 @@ impl FileChanges {
     }
 
     /// Rewrites a script that has got CRLF line ends or has lost its permission to run, as in git or zip.
-    pub(super) fn repair_script(&mut self, name: &str, mode: u32) -> Outcome {
+    pub(super) fn repair_script(&mut self, name: &str, mode: u32) -> Result {
         let (Some(bytes), Some(text)) = (self.read(name)?, self.read_text(name)?) else { return Ok(()) };
         let lacks_mode = |found: fs::Metadata| found.permissions().mode() & mode != mode;
         if bytes != text.as_bytes() || self.path(name).metadata().is_ok_and(lacks_mode) {
@@ -127,7 +127,7 @@ impl FileChanges {
         self.changes.is_empty()
     }
 
-    pub(super) fn write(&self) -> Outcome {
+    pub(super) fn write(&self) -> Result {
         self.changes.iter().try_for_each(|(name, change)| {
             let path = self.path(name);
             write(&path, change).map_err(failed(&path))

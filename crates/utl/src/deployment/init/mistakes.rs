@@ -2,7 +2,7 @@
 //!
 //! A message names the file and the line, and quotes nothing. Even the text before an equals sign may be part of a secret.
 
-use ctl::failure::Outcome;
+use ctl::failure::Result;
 use ctl::global;
 
 use super::env_file::{self, Assignment};
@@ -65,7 +65,7 @@ impl DirectoryUpdate {
         readers: Readers,
         assignment: &Assignment<'_>,
         is_new: bool,
-    ) -> Outcome {
+    ) -> Result {
         let line = assignment.line;
         if !readers.read(assignment.name) {
             let cause = format!("nothing reads the variable in line {line}. {}", readers.advice());
@@ -89,7 +89,7 @@ impl DirectoryUpdate {
     }
 
     /// Checks a file of credentials for the bucket.
-    pub(super) fn check_credentials(&mut self, file: &str, text: &str, is_new: bool) -> Outcome {
+    pub(super) fn check_credentials(&mut self, file: &str, text: &str, is_new: bool) -> Result {
         if let Err(error) = env_file::check(text) {
             self.report_mistake(file, &error, is_new)?;
         }
@@ -100,7 +100,7 @@ impl DirectoryUpdate {
     }
 
     /// Fails for a new mistake. The hosts may depend on one that an earlier run has passed on, so that causes a warning.
-    pub(super) fn report_mistake(&mut self, file: &str, cause: &str, is_new: bool) -> Outcome {
+    pub(super) fn report_mistake(&mut self, file: &str, cause: &str, is_new: bool) -> Result {
         if is_new && !self.is_for_restore {
             return Err(self.changes.invalid(file, cause));
         }

@@ -7,7 +7,7 @@ use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
-use ctl::failure::Outcome;
+use ctl::failure::Result;
 
 use super::file_changes::{PRIVATE, PUBLIC};
 use super::request::ROOT;
@@ -24,7 +24,7 @@ const OWN_FILES: &str = "backup.key backup-client.crt backup-client.key bucket.e
 
 impl DirectoryUpdate {
     /// `bundles` has the name and the default contents of each file of trusted CAs.
-    pub(super) fn derive_files(&mut self, bundles: [(&str, &[u8]); 2]) -> Outcome {
+    pub(super) fn derive_files(&mut self, bundles: [(&str, &[u8]); 2]) -> Result {
         let members: Vec<String> = self.plan.members.keys().cloned().collect();
         let is_known = |name: &&str| self.old.as_ref().is_none_or(|old| old.members.contains_key(*name));
         let known = members.iter().map(String::as_str).filter(is_known);
@@ -60,7 +60,7 @@ impl DirectoryUpdate {
     }
 
     /// Gives all members a secret of root. `new` is used only if no directory has one.
-    pub(super) fn share_secret(&mut self, file: &str, new: String) -> Outcome {
+    pub(super) fn share_secret(&mut self, file: &str, new: String) -> Result {
         let (source, members) = (format!("{ROOT}/{file}"), Vec::from_iter(self.plan.members.keys().cloned()));
         let existing = self.before.unedited_copy(&self.changes, &self.plan, file)?;
         self.changes.create(&source, existing.unwrap_or_else(|| new.into_bytes()), PRIVATE);
@@ -86,7 +86,7 @@ impl DirectoryUpdate {
     }
 
     /// Gives all members root's credentials for the bucket.
-    pub(super) fn share_credentials(&mut self, template: String) -> Outcome {
+    pub(super) fn share_credentials(&mut self, template: String) -> Result {
         let (source, members) =
             (format!("{ROOT}/{CREDENTIALS}"), Vec::from_iter(self.plan.members.keys().cloned()));
         self.changes.create(&source, template, PRIVATE);
@@ -142,15 +142,15 @@ impl DirectoryUpdate {
     }
 
     /// The contents that all these members have.
-    fn common_contents(&self, file: &str, members: &[&str]) -> Outcome<Option<Vec<u8>>> {
+    fn common_contents(&self, file: &str, members: &[&str]) -> Result<Option<Vec<u8>>> {
         let copies = members.iter().map(|member| self.changes.read(&format!("{member}/{file}")));
-        let mut copies = copies.collect::<Outcome<Vec<_>>>()?;
+        let mut copies = copies.collect::<Result<Vec<_>>>()?;
         let versions: BTreeSet<_> = copies.iter().map(|copy| copy.as_deref().map(checksum)).collect();
         Ok(copies.pop().flatten().filter(|_| versions.len() == 1))
     }
 
     /// The new edit that all these members have. A source that has changed, too, wins.
-    fn common_edit(&self, source: &str, file: &str, members: &[&str]) -> Outcome<Option<Vec<u8>>> {
+    fn common_edit(&self, source: &str, file: &str, members: &[&str]) -> Result<Option<Vec<u8>>> {
         let (base, current) =
             (self.before.files.get(file), self.changes.read(source)?.as_deref().map(checksum));
         Ok(self.common_contents(file, members)?.filter(|common| {
@@ -162,7 +162,7 @@ impl DirectoryUpdate {
     }
 
     /// Updates the copies of a source, which may be gone. Returns the holders that keep another version.
-    fn copy(&mut self, source: &str, file: &str, holders: &[String]) -> Outcome<Vec<String>> {
+    fn copy(&mut self, source: &str, file: &str, holders: &[String]) -> Result<Vec<String>> {
         let (base, contents) = (self.before.files.get(file).cloned(), self.changes.read(source)?);
         let wanted = contents.as_deref().map(checksum);
         let mut editors = Vec::new();

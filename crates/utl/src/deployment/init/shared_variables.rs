@@ -3,7 +3,7 @@
 //! A member gets the variables that the plan generates for it, overridden by the cluster's file. An edit in the member's
 //! file overrides both. Once all members have the same edit, it moves into the cluster's file.
 
-use ctl::failure::Outcome;
+use ctl::failure::Result;
 
 use super::env_file::{self, Checksums, checksum_in};
 use super::file_changes::PRIVATE;
@@ -54,7 +54,7 @@ struct Holder<'a> {
 
 impl DirectoryUpdate {
     /// Brings the cluster's file and the derived files of these members up to date.
-    pub(super) fn derive_variables(&mut self, file: &SettingsFile, members: &[String]) -> Outcome {
+    pub(super) fn derive_variables(&mut self, file: &SettingsFile, members: &[String]) -> Result {
         let old = self.old.clone().unwrap_or_else(|| self.plan.clone());
         self.settings(file.source, file.defaults)?;
         let mut stored = self.changes.read_text(file.source)?.unwrap_or_default();
@@ -114,7 +114,7 @@ impl DirectoryUpdate {
     }
 
     /// Checks the lines that a member's file does not have from the cluster's.
-    fn check_edits(&mut self, file: &SettingsFile, holder: &Holder<'_>) -> Outcome {
+    fn check_edits(&mut self, file: &SettingsFile, holder: &Holder<'_>) -> Result {
         let path = format!("{}/{}", holder.name, file.derived);
         if let Err(error) = env_file::check(&holder.text) {
             self.report_mistake(&path, &error, false)?;

@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 use std::fs;
 use std::path::PathBuf;
 
-use ctl::failure::Outcome;
+use ctl::failure::Result;
 use ctl::flags::Parsed;
 
 use super::env_file;
@@ -57,7 +57,7 @@ impl StandbySource {
 
 impl DirectoryUpdate {
     /// `own_ca` is the cluster's CA for clients.
-    pub(super) fn follow(&mut self, source: &StandbySource, own_ca: &[u8]) -> Outcome {
+    pub(super) fn follow(&mut self, source: &StandbySource, own_ca: &[u8]) -> Result {
         let mut added = "\n# The users come from the source. A password for root would lock out clients that have no user.\n\
                          ETCD_AUTH_ROOT_PASSWORD_FILE=\n\n# Remove these lines after `standby forget`.\n"
             .to_owned();

@@ -21,7 +21,7 @@ use std::path::Path;
 
 use aws_lc_rs::digest::{SHA256, digest};
 use aws_lc_rs::rand::{SystemRandom, generate};
-use ctl::failure::{Failure, Outcome};
+use ctl::failure::{Failure, Result};
 use ctl::output::err_line;
 use rcgen::KeyPair;
 use time::OffsetDateTime;
@@ -78,7 +78,7 @@ pub(super) struct DirectoryUpdate {
 
 impl DirectoryUpdate {
     /// Reads the directory, and writes nothing.
-    pub(super) fn prepare(request: &InitRequest) -> Outcome<Self> {
+    pub(super) fn prepare(request: &InitRequest) -> Result<Self> {
         let mut changes = FileChanges::new(&request.directory);
         let old = changes.read_text(PLAN_FILE)?.map(|text| serde_json::from_str::<ClusterPlan>(&text));
         let old = old.transpose().map_err(|error| changes.invalid(PLAN_FILE, error))?;
@@ -194,7 +194,7 @@ impl DirectoryUpdate {
 
     /// Fails if no member stays on its host. The new hosts would find no cluster to join, and bootstrap an empty one. If
     /// the members leave in several runs, only `deploy` can see whether the data has moved with them.
-    fn expect_known_host(&mut self, holders: &Holders) -> Outcome {
+    fn expect_known_host(&mut self, holders: &Holders) -> Result {
         let Some(old) = &self.old else { return Ok(()) };
         let is_old = |address: &HostAddress| old.members.values().any(|known| known == address);
         if holders.members.values().flatten().any(is_old) {
@@ -219,7 +219,7 @@ impl DirectoryUpdate {
         )))
     }
 
-    fn store_plan(&mut self) -> Outcome {
+    fn store_plan(&mut self) -> Result {
         let json = serde_json::to_string_pretty(&self.plan).map_err(Failure::error)?;
         self.changes.replace(PLAN_FILE, json + "\n", PUBLIC);
         Ok(())
@@ -231,7 +231,7 @@ impl DirectoryUpdate {
         addresses: &[HostAddress],
         client_ca: &NamedAuthority,
         peer_ca: &NamedAuthority,
-    ) -> Outcome {
+    ) -> Result {
         let holder =
             |name: &str| CertificateHolder { common_name: name.to_owned(), addresses: addresses.to_vec() };
         // At the client port, a common name would be a user.
@@ -241,7 +241,7 @@ impl DirectoryUpdate {
     }
 
     /// Creates the script, or replaces an earlier release's script unless the user has edited it.
-    fn install_script(&mut self, name: &str) -> Outcome {
+    fn install_script(&mut self, name: &str) -> Result {
         let stored = self.changes.read_text(name)?.map(|script| script.trim_end().to_owned() + "\n");
         let is_released =
             |script: &str| RELEASED_INSTALLS.contains(&&*hex(digest(&SHA256, script.as_bytes()).as_ref()));
@@ -259,12 +259,12 @@ impl DirectoryUpdate {
         self.changes.repair_script(name, SCRIPT)
     }
 
-    fn script(&mut self, name: &str, text: &str, mode: u32) -> Outcome {
+    fn script(&mut self, name: &str, text: &str, mode: u32) -> Result {
         self.changes.create(name, text, mode);
         self.changes.repair_script(name, mode)
     }
 
-    fn client(&mut self, name: &str, user: &str, client_ca: &NamedAuthority) -> Outcome {
+    fn client(&mut self, name: &str, user: &str, client_ca: &NamedAuthority) -> Result {
         let holder = CertificateHolder { common_name: user.to_owned(), addresses: Vec::new() };
         self.certificate(name, "client", &holder, client_ca)?;
         let directory = self.changes.path(name);
@@ -277,7 +277,7 @@ impl DirectoryUpdate {
         self.changes.repair_script(&script, PRIVATE)
     }
 
-    fn backup(&mut self, members: &[String], client_ca: &NamedAuthority) -> Outcome {
+    fn backup(&mut self, members: &[String], client_ca: &NamedAuthority) -> Result {
         let Some(defaults) = self.plan.backup_defaults() else { return Ok(()) };
         self.share_secret("backup.key", backup::Keys::new_line())?;
         if let Some(template) = self.plan.bucket_settings() {
@@ -308,7 +308,7 @@ impl DirectoryUpdate {
         stem: &str,
         holder: &CertificateHolder,
         (ca_stem, authority): &NamedAuthority,
-    ) -> Outcome {
+    ) -> Result {
         let [name, key_name] = ["crt", "key"].map(|extension| format!("{directory}/{stem}.{extension}"));
         let (bundle_name, ca_name) =
             (format!("{directory}/{ca_stem}.crt"), format!("{AUTHORITIES}/{ca_stem}.crt"));
@@ -348,7 +348,7 @@ impl DirectoryUpdate {
         &mut self,
         name: &str,
         generate: impl Fn(&ClusterPlan) -> Option<String>,
-    ) -> Outcome {
+    ) -> Result {
         let new = generate(&self.plan).unwrap_or_default();
         let Some(stored) = self.changes.read_text(name)? else {
             self.changes.replace(name, new, PRIVATE);
@@ -379,7 +379,7 @@ impl DirectoryUpdate {
 }
 
 impl Holders {
-    fn read(changes: &FileChanges) -> Outcome<Self> {
+    fn read(changes: &FileChanges) -> Result<Self> {
         let (mut holders, directory) = (Self::default(), changes.path(""));
         let entries = match fs::read_dir(&directory) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(holders),
@@ -401,17 +401,17 @@ impl Holders {
     }
 
     /// The token in the settings that the user has fetched from the hosts.
-    fn token(&self, changes: &FileChanges) -> Outcome<Option<String>> {
+    fn token(&self, changes: &FileChanges) -> Result<Option<String>> {
         let files =
             self.members.keys().map(|name| changes.read_text(&format!("{name}/{}", MEMBER_SETTINGS.derived)));
-        let files = files.collect::<Outcome<Vec<_>>>()?;
+        let files = files.collect::<Result<Vec<_>>>()?;
         Ok(files
             .iter()
             .flatten()
             .find_map(|text| env_file::values(text).remove("ETCD_INITIAL_CLUSTER_TOKEN")))
     }
 
-    fn add(&mut self, request: &InitRequest, kubernetes: bool) -> Outcome {
+    fn add(&mut self, request: &InitRequest, kubernetes: bool) -> Result {
         self.members.extend(request.members.clone());
         // kube-apiserver compacts, which only the role root may do.
         for name in [ROOT].into_iter().chain(kubernetes.then_some(API_SERVER)) {
@@ -436,7 +436,7 @@ impl Holders {
         Ok(())
     }
 
-    fn advertised_addresses(&self) -> Outcome<BTreeMap<String, HostAddress>> {
+    fn advertised_addresses(&self) -> Result<BTreeMap<String, HostAddress>> {
         let mut advertised = BTreeMap::new();
         for (name, addresses) in &self.members {
             let Some(address) = addresses.iter().find(|address| !address.is_wildcard()) else {
@@ -461,7 +461,7 @@ fn open_authority(
     holders: &Holders,
     stem: &'static str,
     common_name: &str,
-) -> Outcome<NamedAuthority> {
+) -> Result<NamedAuthority> {
     let [name, key_name] = ["crt", "key"].map(|extension| format!("{AUTHORITIES}/{stem}.{extension}"));
     let copies =
         holders.members.keys().chain(holders.clients.keys()).map(|holder| format!("{holder}/{stem}.crt"));
@@ -486,7 +486,7 @@ fn open_authority(
     Ok((stem, CertificateAuthority::new(file, key).map_err(|error| changes.invalid(&name, error))?))
 }
 
-fn read_certificate(changes: &FileChanges, name: &str) -> Outcome<Option<StoredCertificate>> {
+fn read_certificate(changes: &FileChanges, name: &str) -> Result<Option<StoredCertificate>> {
     let parsed = changes.read(name)?.map(|file| StoredCertificate::parse(&file));
     parsed.transpose().map_err(|error| changes.invalid(name, error))
 }

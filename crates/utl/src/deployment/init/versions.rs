@@ -5,7 +5,7 @@
 
 use std::fmt::Write as _;
 
-use ctl::failure::Outcome;
+use ctl::failure::Result;
 
 use super::checksum;
 use super::file_changes::{FileChanges, PRIVATE};
@@ -13,7 +13,7 @@ use super::file_changes::{FileChanges, PRIVATE};
 pub(crate) const VERSIONS_FILE: &str = ".versions";
 
 /// Adds a line if the member's files have changed.
-pub(super) fn record(changes: &mut FileChanges, member: &str) -> Outcome {
+pub(super) fn record(changes: &mut FileChanges, member: &str) -> Result {
     let mut listing = String::new();
     for file in changes.files_in(member)?.into_iter().filter(|file| file != "install") {
         let contents = changes.read(&format!("{member}/{file}"))?.unwrap_or_default();

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Instant;
 
 use backup::times;
-use ctl::failure::{Failure, Outcome};
+use ctl::failure::{Failure, Result};
 use ctl::flags::Parsed;
 use ctl::progress::ElapsedTime;
 use serde_json::Value;
@@ -47,7 +47,7 @@ enum NewestData {
 }
 
 impl Choice {
-    pub(super) fn parse(parsed: &Parsed) -> Outcome<Self> {
+    pub(super) fn parse(parsed: &Parsed) -> Result<Self> {
         let text = |name| parsed.get(name).map(|value| value.trim().to_owned());
         let (time, chain) = (text("to-time"), text("chain"));
         let revision = parsed.is_set("to-revision").then(|| parsed.int("to-revision"));
@@ -82,7 +82,7 @@ impl Choice {
         census: &Census,
         last_number: u64,
         directory: &str,
-    ) -> Outcome<RestoreRecord> {
+    ) -> Result<RestoreRecord> {
         let (host, settings) = (&hosts[0], MEMBER.settings(&hosts[0])?);
         let (now, own_location) = (
             host.now()? - i64::try_from(self.started.elapsed().as_millis()).unwrap_or(0),
@@ -164,7 +164,7 @@ fn export(
     settings: &BTreeMap<String, String>,
     location: &str,
     (time, revision, chain): (Option<i64>, Option<i64>, Option<String>),
-) -> Outcome<Result<Value, String>> {
+) -> Result<Result<Value, String>> {
     let flags = [
         ("key-file", settings.get("ETCD_BACKUP_KEY_FILE").cloned()),
         ("to-time", time.map(times::format)),
@@ -193,7 +193,7 @@ fn point_before_end(error: &str) -> Option<(i64, String)> {
     Some((revision.parse().ok()?, rest.split_whitespace().next()?.to_owned()))
 }
 
-fn parse_time(text: &str, now: i64) -> Outcome<i64> {
+fn parse_time(text: &str, now: i64) -> Result<i64> {
     times::parse(text, now).map_err(|error| Failure::bad_args(format!("--to-time: {error}")))
 }
 
@@ -245,7 +245,7 @@ fn gap(
     })
 }
 
-fn newest_data(hosts: &[ClusterHost], census: &Census) -> Outcome<NewestData> {
+fn newest_data(hosts: &[ClusterHost], census: &Census) -> Result<NewestData> {
     if let Some(status) = census.serving() {
         return Ok(NewestData::Known { revision: status.revision, cluster: Some(status.cluster) });
     }
@@ -260,7 +260,7 @@ fn newest_data(hosts: &[ClusterHost], census: &Census) -> Outcome<NewestData> {
 }
 
 /// A member that waits for a quorum answers no query, and keeps its data directory locked.
-fn stored_data(host: &ClusterHost) -> Outcome<NewestData> {
+fn stored_data(host: &ClusterHost) -> Result<NewestData> {
     let _shown = ElapsedTime::show("reading a member's data");
     let response = host.try_run_job(&format!(
         "{}[ -d \"$data/member/state\" ] || exit 0
@@ -279,11 +279,7 @@ fn stored_data(host: &ClusterHost) -> Outcome<NewestData> {
 }
 
 /// What a restore does to the data that the members have now.
-pub(super) fn consequences(
-    record: &RestoreRecord,
-    hosts: &[ClusterHost],
-    census: &Census,
-) -> Outcome<String> {
+pub(super) fn consequences(record: &RestoreRecord, hosts: &[ClusterHost], census: &Census) -> Result<String> {
     let point = record.revision;
     let mut text = match newest_data(hosts, census)? {
         NewestData::None => "No member has data in place, so this run discards nothing.".to_owned(),

@@ -1,6 +1,6 @@
 //! What each host knows about the last restore: a record, and while that restore is pending, its request in the settings.
 
-use ctl::failure::{Failure, Outcome};
+use ctl::failure::{Failure, Result};
 use serde::{Deserialize, Serialize};
 
 use crate::deployment::hosts::{Census, ClusterHost, ETC, Host, MEMBER, REQUEST, shell_word};
@@ -27,15 +27,15 @@ pub(super) struct RestoreRecord {
 }
 
 impl RestoreRecord {
-    fn read(host: &ClusterHost) -> Outcome<Option<Self>> {
+    fn read(host: &ClusterHost) -> Result<Option<Self>> {
         let (path, text) = (format!("{ETC}/{RECORD_FILE}"), host.read(&format!("{ETC}/{RECORD_FILE}"))?);
         let record = (!text.is_empty()).then(|| serde_json::from_str(&text)).transpose();
         record.map_err(|error| host.failure(&format!("{path}: {error}")))
     }
 
     /// A run may have been interrupted between two hosts, so the most advanced record counts.
-    pub(super) fn newest(hosts: &[ClusterHost]) -> Outcome<Option<Self>> {
-        let records = hosts.iter().map(Self::read).collect::<Outcome<Vec<_>>>()?;
+    pub(super) fn newest(hosts: &[ClusterHost]) -> Result<Option<Self>> {
+        let records = hosts.iter().map(Self::read).collect::<Result<Vec<_>>>()?;
         Ok(records
             .into_iter()
             .flatten()
@@ -52,7 +52,7 @@ impl RestoreRecord {
     }
 
     /// Writes the record. A finished restore also loses its request.
-    pub(super) fn store(&self, host: &ClusterHost) -> Outcome {
+    pub(super) fn store(&self, host: &ClusterHost) -> Result {
         let mut script = String::new();
         if self.finished.is_some() {
             script += &Host::replacement(MEMBER.file, &without_own_request(&MEMBER.settings_text(host)?));
@@ -62,13 +62,13 @@ impl RestoreRecord {
     }
 
     /// Adds the request and restarts the member in one step, so that no request waits for a later reboot.
-    pub(super) fn arm(&self, host: &ClusterHost) -> Outcome {
+    pub(super) fn arm(&self, host: &ClusterHost) -> Result {
         let settings = without_own_request(&MEMBER.settings_text(host)?);
         let settings = format!("{settings}{COMMENT}{REQUEST}={}\n", self.request);
         host.run(&(Host::replacement(MEMBER.file, &settings) + &MEMBER.restarting())).map(drop)
     }
 
-    pub(super) fn hosts_that_moved_data<'a>(&self, hosts: &'a [ClusterHost]) -> Outcome<Vec<&'a str>> {
+    pub(super) fn hosts_that_moved_data<'a>(&self, hosts: &'a [ClusterHost]) -> Result<Vec<&'a str>> {
         let mut names = Vec::new();
         for host in hosts {
             let directory = shell_word(&MEMBER.settings(host)?.remove("ETCD_DATA_DIR").unwrap_or_default());
@@ -80,7 +80,7 @@ impl RestoreRecord {
 }
 
 /// Removes each request from a host, and the record of a pending restore.
-pub(super) fn withdraw(host: &ClusterHost, restarts: bool) -> Outcome {
+pub(super) fn withdraw(host: &ClusterHost, restarts: bool) -> Result {
     let (stored, mut script) = (MEMBER.settings_text(host)?, String::new());
     let settings = env_file::set(&without_own_request(&stored), REQUEST, "", None);
     if settings != stored {
@@ -96,8 +96,8 @@ pub(super) fn withdraw(host: &ClusterHost, restarts: bool) -> Outcome {
 }
 
 /// A deploy would restart members with the request, or take the request for an edit.
-pub(crate) fn expect_none_pending(hosts: &[ClusterHost], directory: &str) -> Outcome {
-    let records = hosts.iter().map(|host| host.attempt(RestoreRecord::read)).collect::<Outcome<Vec<_>>>()?;
+pub(crate) fn expect_none_pending(hosts: &[ClusterHost], directory: &str) -> Result {
+    let records = hosts.iter().map(|host| host.attempt(RestoreRecord::read)).collect::<Result<Vec<_>>>()?;
     let unfinished = records.iter().flatten().flatten().find(|record| record.finished.is_none());
     unfinished.map_or(Ok(()), |record| Err(pending(record, directory)))
 }

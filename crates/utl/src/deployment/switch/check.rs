@@ -14,7 +14,7 @@ mod unit;
 use std::path::{Path, PathBuf};
 
 use ctl::command::{Invocation, say};
-use ctl::failure::{Failure, Outcome};
+use ctl::failure::{Failure, Result};
 use ctl::flags::Parsed;
 use ctl::printer::Format;
 use ctl::{files, go, secrets};
@@ -111,7 +111,7 @@ impl Report {
     }
 }
 
-pub(crate) async fn run(invocation: Invocation) -> Outcome {
+pub(crate) async fn run(invocation: Invocation) -> Result {
     let directory = match invocation.args() {
         [] => None,
         [stdin] if stdin == b"-" => return settings::check_start(),
@@ -144,7 +144,7 @@ pub(crate) async fn run(invocation: Invocation) -> Outcome {
 }
 
 /// Without `is_whole`, this only asks for the health and the members.
-pub(super) async fn examine(process: &MemberProcess, parsed: &Parsed, is_whole: bool) -> Outcome<Report> {
+pub(super) async fn examine(process: &MemberProcess, parsed: &Parsed, is_whole: bool) -> Result<Report> {
     let file = |flag| parsed.get(flag).map(std::path::absolute).transpose();
     let certificate = match (file("cert")?, file("key")?) {
         (Some(cert), Some(key)) => Some((cert, key)),

@@ -2,7 +2,7 @@
 
 use std::thread;
 
-use ctl::failure::{Failure, Outcome};
+use ctl::failure::{Failure, Result};
 use ctl::flags::Parsed;
 use datadir::takeover::Store;
 
@@ -20,8 +20,8 @@ pub(super) struct MemberHost<'a> {
 /// Runs a step for all items at once.
 pub(super) fn on_each<'a, I: Sync, T: Send>(
     items: &'a [I],
-    step: impl Fn(&'a I) -> Outcome<T> + Sync,
-) -> Outcome<Vec<T>> {
+    step: impl Fn(&'a I) -> Result<T> + Sync,
+) -> Result<Vec<T>> {
     thread::scope(|scope| {
         let threads: Vec<_> =
             items.iter().map(|item| thread::Builder::new().spawn_scoped(scope, || step(item))).collect();
@@ -33,7 +33,7 @@ pub(super) fn on_each<'a, I: Sync, T: Send>(
 }
 
 impl<'a> MemberHost<'a> {
-    pub(super) fn find(host: &'a Host, target: Store, parsed: &Parsed) -> Outcome<Self> {
+    pub(super) fn find(host: &'a Host, target: Store, parsed: &Parsed) -> Result<Self> {
         let mut command =
             format!("etcd-rs-utl switch-{}-etcd", if target == Store::Etcd { "to" } else { "from" });
         if !host.try_run(&format!("{command} --help | grep -e --step"))?.is_success {
@@ -46,7 +46,7 @@ impl<'a> MemberHost<'a> {
         Ok(Self { unit: member.run(Step::Find)?.trim().to_owned(), ..member })
     }
 
-    fn run(&self, step: Step) -> Outcome<String> {
+    fn run(&self, step: Step) -> Result<String> {
         let unit = if self.unit.is_empty() { String::new() } else { shell_word(&self.unit) };
         let response = self.host.try_run(&format!("{} --step={} -- {unit}", self.command, step.name()))?;
         match response.is_success {
@@ -55,13 +55,13 @@ impl<'a> MemberHost<'a> {
         }
     }
 
-    pub(super) fn ask(&self, step: Step) -> Outcome<UnitState> {
+    pub(super) fn ask(&self, step: Step) -> Result<UnitState> {
         serde_json::from_str(&self.run(step)?)
             .map_err(|_| self.host.failure("its response is invalid; install this release of etcd-rs there"))
     }
 
     /// Fails if the unit has ended.
-    pub(super) fn running_state(&self) -> Outcome<UnitState> {
+    pub(super) fn running_state(&self) -> Result<UnitState> {
         let state = self.ask(Step::Status)?;
         if state.has_ended {
             Err(self.host.failure_with_log(&self.unit, "the member has ended"))
@@ -71,14 +71,14 @@ impl<'a> MemberHost<'a> {
     }
 
     /// Changes the drop-in, and returns when the old process has ended.
-    pub(super) fn restart(&self, step: Step) -> Outcome {
+    pub(super) fn restart(&self, step: Step) -> Result {
         report(format!("{}: restarting {}", self.host.name(), self.unit));
         self.run(step)?.lines().for_each(|line| report(format!("{}: {line}", self.host.name())));
         Ok(())
     }
 
     /// Waits until the member serves, as either store. The inner error says that it runs, but does not serve yet.
-    pub(super) fn wait_until_serving(&self, waits: Waits<'_>) -> Outcome<Outcome> {
+    pub(super) fn wait_until_serving(&self, waits: Waits<'_>) -> Result<Result> {
         let served = waits.poll(self.host.name(), || {
             let state = self.running_state()?;
             Ok(state.serving().map(drop).ok_or_else(|| state.describe("it")))

@@ -1,7 +1,7 @@
 //! Whether the named hosts are exactly the hosts of one cluster. Otherwise the members would wait for each other
 //! for ever.
 
-use ctl::failure::{Failure, Outcome};
+use ctl::failure::{Failure, Result};
 use datadir::MemberRecord;
 use datadir::takeover::Store;
 
@@ -10,7 +10,7 @@ use super::member_host::MemberHost;
 use super::step::UnitState;
 
 /// A stopped member does not report its identity, so it counts as any member that is missing.
-pub(super) fn expect_one_cluster(hosts: &[MemberHost<'_>], states: &[UnitState], target: Store) -> Outcome {
+pub(super) fn expect_one_cluster(hosts: &[MemberHost<'_>], states: &[UnitState], target: Store) -> Result {
     // Only a member with a quorum is sure to know all members.
     let running =
         || hosts.iter().zip(states).filter(|(_, state)| !state.report.member.own.peer_urls.is_empty());

@@ -4,7 +4,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use ctl::command::say;
-use ctl::failure::{Failure, Outcome};
+use ctl::failure::{Failure, Result};
 use ctl::flags::Parsed;
 use datadir::takeover::{Layout, Store};
 use serde::{Deserialize, Serialize};
@@ -82,7 +82,7 @@ impl UnitState {
     }
 }
 
-pub(super) async fn run(step: &str, unit: Option<&str>, target: Store, parsed: &Parsed) -> Outcome {
+pub(super) async fn run(step: &str, unit: Option<&str>, target: Store, parsed: &Parsed) -> Result {
     let step = Step::ALL.into_iter().find(|known| known.name() == step);
     let (step, name) = match (step, unit) {
         (Some(Step::Find), None) => return say(find(target == Store::Etcd && !parsed.on("dry-run"))?),
@@ -132,7 +132,7 @@ async fn wait_for_removal(unit: &Unit) {
 }
 
 /// The unit with our drop-in, or else the running member's unit, or else `etcd.service`.
-fn find(may_reload: bool) -> Outcome<String> {
+fn find(may_reload: bool) -> Result<String> {
     let name = match &unit::switched()[..] {
         [name] => name.clone(),
         [] => match MemberProcess::find(None) {
@@ -165,7 +165,7 @@ fn find(may_reload: bool) -> Outcome<String> {
 }
 
 /// With a target, the findings say what keeps this host from switching to it.
-async fn state(unit: &Unit, target: Option<Store>, parsed: &Parsed) -> Outcome<UnitState> {
+async fn state(unit: &Unit, target: Option<Store>, parsed: &Parsed) -> Result<UnitState> {
     let (command, main, process) = (unit.command(), unit.main_process(), unit.member_process());
     let has_our_binary = command.is_etcd_rs() || main.is_some_and(|main| main.is_ours);
     let mut report = match &process {

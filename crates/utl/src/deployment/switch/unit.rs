@@ -12,7 +12,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use ctl::command::say;
-use ctl::failure::{Failure, Outcome};
+use ctl::failure::{Failure, Result};
 use datadir::takeover::Store;
 
 use super::check::MemberProcess;
@@ -54,7 +54,7 @@ pub(super) fn switched() -> Vec<String> {
     found.filter_map(|entry| Some(entry.file_name().to_str()?.strip_suffix(".d")?.to_owned())).collect()
 }
 
-pub(super) fn systemctl(args: &[&str]) -> Outcome<String> {
+pub(super) fn systemctl(args: &[&str]) -> Result<String> {
     let output = Command::new("systemctl").args(args).output()?;
     match output.status.success() {
         true => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
@@ -62,7 +62,7 @@ pub(super) fn systemctl(args: &[&str]) -> Outcome<String> {
     }
 }
 
-pub(super) fn reload() -> Outcome {
+pub(super) fn reload() -> Result {
     systemctl(&["daemon-reload"]).map(drop)
 }
 
@@ -210,7 +210,7 @@ impl Unit {
     }
 
     /// Lets an edit of the unit's own command count at the next start.
-    pub(super) fn refresh(&self) -> Outcome {
+    pub(super) fn refresh(&self) -> Result {
         let Some(text) = self.refreshed().map_err(Failure::error)? else { return Ok(()) };
         self.write(DROP_IN, &text)?;
         reload()?;
@@ -223,7 +223,7 @@ impl Unit {
         [units.join(REFRESH_UNIT), units.join(format!("{}.wants", self.name)).join(REFRESH_UNIT)]
     }
 
-    fn add_refresh(&self) -> Outcome {
+    fn add_refresh(&self) -> Result {
         let utl = std::env::current_exe()?.with_file_name("etcd-rs-utl");
         let text = format!(
             "[Unit]\nDescription=Copy the command of {name} into {DROP_IN}\nBefore={name}\nConditionPathExists={}\n\n\
@@ -246,7 +246,7 @@ impl Unit {
         add_link().map_err(failed(&link))
     }
 
-    fn remove_refresh(&self) -> Outcome {
+    fn remove_refresh(&self) -> Result {
         let [file, link] = self.refresh_paths();
         remove_file(&link)?;
         // The site may have links there, too.
@@ -282,7 +282,7 @@ impl Unit {
         Path::new(UNITS).join(format!("{}.d", self.name)).join(drop_in)
     }
 
-    pub(super) fn write(&self, drop_in: &str, text: &str) -> Outcome {
+    pub(super) fn write(&self, drop_in: &str, text: &str) -> Result {
         // The flags may have a secret, which the operator has protected in the file that has them now.
         let [now, own] = [self.command(), self.etcd_command()].map(|command| {
             fs::metadata(command.file).map_or(0o644, |metadata| metadata.permissions().mode() & 0o666)
@@ -290,13 +290,13 @@ impl Unit {
         write_file(&self.path(drop_in), text, now & own)
     }
 
-    pub(super) fn remove(&self, drop_in: &str) -> Outcome {
+    pub(super) fn remove(&self, drop_in: &str) -> Result {
         remove_file(&self.path(drop_in))
     }
 
     /// Applies a change of [`DROP_IN`], with which [`REFRESH_UNIT`] comes and goes. Returns when the old process has ended.
     /// The new one may need the other members to become ready.
-    pub(super) fn restart(&self) -> Outcome {
+    pub(super) fn restart(&self) -> Result {
         match self.path(DROP_IN).exists() {
             true => self.add_refresh()?,
             false => self.remove_refresh()?,
@@ -339,7 +339,7 @@ fn create_parent(path: &Path) -> io::Result<()> {
     Ok(())
 }
 
-fn write_file(path: &Path, text: &str, mode: u32) -> Outcome {
+fn write_file(path: &Path, text: &str, mode: u32) -> Result {
     let write = || {
         create_parent(path)?;
         let part = path.with_extension("part");
@@ -351,7 +351,7 @@ fn write_file(path: &Path, text: &str, mode: u32) -> Outcome {
     write().map_err(failed(path))
 }
 
-fn remove_file(path: &Path) -> Outcome {
+fn remove_file(path: &Path) -> Result {
     match fs::remove_file(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
         removed => removed.and_then(|()| durable::sync_name(path)).map_err(failed(path)),

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use ctl::failure::{Failure, Outcome};
+use ctl::failure::{Failure, Result};
 
 #[derive(Debug)]
 pub(crate) struct MemberProcess {
@@ -23,7 +23,7 @@ impl MemberProcess {
     }
 
     /// The member that runs on a data directory, or else the only one. If both run, an etcd is preferred to an etcd-rs.
-    pub(crate) fn find(data_dir: Option<&Path>) -> Outcome<Option<Self>> {
+    pub(crate) fn find(data_dir: Option<&Path>) -> Result<Option<Self>> {
         let mut found = Self::all();
         if let Some(data_dir) = data_dir {
             let data_dir = data_dir.canonicalize().map_err(crate::deployment::init::failed(data_dir))?;

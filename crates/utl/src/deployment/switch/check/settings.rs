@@ -4,7 +4,7 @@ use std::io::{Read as _, Write as _};
 use std::process::{Command, Stdio};
 
 use config::Config;
-use ctl::failure::{Failure, Outcome};
+use ctl::failure::{Failure, Result};
 use serde::{Deserialize, Serialize};
 
 use super::Report;
@@ -131,7 +131,7 @@ fn check_in_sandbox(process: &MemberProcess, launch: &Launch) -> Result<(), Stri
 }
 
 /// `--check -`: reads a [`Launch`] from stdin, and loads what a start would load.
-pub(super) fn check_start() -> Outcome {
+pub(super) fn check_start() -> Result {
     let mut input = Vec::new();
     std::io::stdin().read_to_end(&mut input)?;
     let Launch { args, environment } = serde_json::from_slice(&input).map_err(Failure::invalid_input)?;

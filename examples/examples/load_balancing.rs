@@ -22,7 +22,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let endpoint = std::env::var("ETCD_ENDPOINT").unwrap_or_else(|_| "localhost:2379".to_owned());
     let client = Client::connect(ConnectOptions::new([endpoint])).await?;
     let dir = tempfile::tempdir()?;
-    let (one, other) = (start("one", dir.path()).await?, start("the other", dir.path()).await?);
+    let one = start("one", dir.path()).await?;
+    let other = start("the other", dir.path()).await?;
 
     // Each server registers itself.
     let first = client.service("names").register(one.client_addresses()[0].to_string()).await?;

@@ -108,7 +108,8 @@ async fn totals(replicas: &[Replica]) -> Result<Vec<u64>, Box<dyn Error>> {
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
     let dir = tempfile::tempdir()?;
-    let (mut listeners, mut members) = (Vec::new(), BTreeMap::new());
+    let mut listeners = Vec::new();
+    let mut members = BTreeMap::new();
     for id in 1..=3_u64 {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         members.insert(id, Member { peer_urls: vec![format!("http://{}", listener.local_addr()?)] });

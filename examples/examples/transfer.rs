@@ -35,7 +35,8 @@ async fn main() -> Result<()> {
 async fn transfer(client: Client, amount: i64) -> Result<()> {
     // Runs again if another transfer has changed an account meanwhile.
     let transfer = client.stm(async |accounts| {
-        let (ann, ben) = (balance(&accounts, "ann").await?, balance(&accounts, "ben").await?);
+        let ann = balance(&accounts, "ann").await?;
+        let ben = balance(&accounts, "ben").await?;
         accounts.put("accounts/ann", (ann - amount).to_string());
         accounts.put("accounts/ben", (ben + amount).to_string());
         Ok(())

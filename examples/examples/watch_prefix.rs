@@ -26,7 +26,8 @@ async fn main() -> Result<()> {
 
     'watching: while let Some(response) = watch.next().await {
         for event in response?.events {
-            let (kind, before) = (event.r#type(), event.prev_kv.unwrap_or_default().value);
+            let kind = event.r#type();
+            let before = event.prev_kv.unwrap_or_default().value;
             let now = event.kv.unwrap_or_default();
             println!("revision {}: {kind:?} {:?}: {before:?} -> {:?}", now.mod_revision, now.key, now.value);
             if kind == EventType::Delete {

@@ -103,7 +103,8 @@ impl From<Duration> for GoDuration {
 fn scaled(number: &str, size: i64) -> Option<i64> {
     let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
     let whole: i64 = if whole.is_empty() { 0 } else { whole.parse().ok()? };
-    let (mut part, mut divisor) = (0_i128, 1_i128);
+    let mut part = 0_i128;
+    let mut divisor = 1_i128;
     for digit in fraction.bytes().take(18) {
         part = part * 10 + i128::from(digit - b'0');
         divisor *= 10;
@@ -125,7 +126,8 @@ impl fmt::Display for GoDuration {
             1_000..1_000_000 => write!(f, "{sign}{}\u{b5}s", decimal(nanos, 1_000)),
             1_000_000..1_000_000_000 => write!(f, "{sign}{}ms", decimal(nanos, 1_000_000)),
             _ => {
-                let (minutes, rest) = (nanos / 60_000_000_000, nanos % 60_000_000_000);
+                let minutes = nanos / 60_000_000_000;
+                let rest = nanos % 60_000_000_000;
                 let seconds = decimal(rest, 1_000_000_000);
                 match (minutes / 60, minutes % 60) {
                     (0, 0) => write!(f, "{sign}{seconds}s"),

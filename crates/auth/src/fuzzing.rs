@@ -14,7 +14,8 @@ use crate::{Access, AuthStore, Identity, record};
 /// Decodes a user or role record, and opens a store that contains it. Input: key, zero byte, value.
 pub fn record(bytes: &[u8]) {
     let Some(at) = bytes.iter().position(|byte| *byte == 0) else { return };
-    let (key, value) = (&bytes[..at], &bytes[at + 1..]);
+    let key = &bytes[..at];
+    let value = &bytes[at + 1..];
     if let Ok(user) = record::parse(key, value, |user: &User| &user.name) {
         let again = record::parse(key, &user.encode_to_vec(), |user: &User| &user.name);
         assert_eq!(again.expect("an encoded record decodes"), user);

@@ -76,7 +76,8 @@ impl Passwords {
         if password.len() > PASSWORD_BYTES_MAX {
             return Err(Error::PasswordTooLong);
         }
-        let (password, cost) = (password.to_owned(), self.cost);
+        let password = password.to_owned();
+        let cost = self.cost;
         run(self.turns.next(0).await?, move || hash(&password, cost)).await?
     }
 

@@ -224,7 +224,8 @@ mod tests {
 
     #[test]
     fn read_and_write_permissions_are_separate() {
-        let (read, write) = (permission(Type::Read, "a", "c"), permission(Type::Write, "b", "d"));
+        let read = permission(Type::Read, "a", "c");
+        let write = permission(Type::Write, "b", "d");
         let grants = Grants::new([&read, &write].into_iter());
         let may = |access, key: &[u8]| grants.cover(access, key, b"");
         assert!(may(Access::Read, b"a") && !may(Access::Write, b"a"));

@@ -188,7 +188,8 @@ fn apply(store: &mut AuthStore, backend: &MemBackend, command: &Command) -> Resu
 fn enabled(backend: &MemBackend) -> AuthStore {
     let store = AuthStore::open(backend).unwrap();
     let mut tx = backend.begin();
-    let (name, role) = ("root".to_owned(), "root".to_owned());
+    let name = "root".to_owned();
+    let role = "root".to_owned();
     store.user_add(&mut tx, &AuthUserAddRequest { name: name.clone(), ..Default::default() }).unwrap();
     store.user_grant_role(&mut tx, &AuthUserGrantRoleRequest { user: name, role }).unwrap();
     store.enable(&mut tx).unwrap();

@@ -175,7 +175,8 @@ fn show(rules: &Rules) -> String {
     for name in rules.roles() {
         write!(out, "\n  role {name}:").unwrap();
         for one in rules.role(name).unwrap().permissions() {
-            let (key, end) = (one.key.escape_ascii().to_string(), one.range_end.escape_ascii().to_string());
+            let key = one.key.escape_ascii().to_string();
+            let end = one.range_end.escape_ascii().to_string();
             write!(out, " {:?} [{key}, {end})", one.perm_type()).unwrap();
         }
     }

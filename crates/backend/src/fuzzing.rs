@@ -4,7 +4,8 @@ use crate::mem::{read_record, write_record};
 
 /// Decodes the records of a checkpoint and checks that encoding them gives the same bytes.
 pub fn checkpoint(bytes: &[u8]) {
-    let (mut rest, mut again) = (bytes, Vec::new());
+    let mut rest = bytes;
+    let mut again = Vec::new();
     while let Some((table, key, value)) = read_record(&mut rest) {
         write_record(table, key, value, &mut again);
     }

@@ -188,7 +188,8 @@ impl DiskBackend {
     fn install_stepwise(&self, dir: &Path, at: &mut dyn FnMut(Step)) -> Result<Self> {
         self.check()?;
         if self.generation.is_retired() {
-            let (path, detail) = (self.path.clone(), "its data has already been replaced".to_owned());
+            let path = self.path.clone();
+            let detail = "its data has already been replaced".to_owned();
             return Err(Error::Engine { operation: "replace", path, detail });
         }
         let incoming = descriptors::retry(|| self.generation.next(dir, at))?;
@@ -261,7 +262,8 @@ impl DiskBackend {
     }
 
     fn values(&self, table: Table, keys: &[&[u8]], options: &ReadOptions) -> Result<Vec<Option<Bytes>>> {
-        let (family, sorted) = (self.family(table), keys.is_sorted());
+        let family = self.family(table);
+        let sorted = keys.is_sorted();
         let values = self.db.batched_multi_get_cf_opt(family, keys.iter().copied(), sorted, options);
         values.into_iter().map(|value| owned(value).map_err(|error| self.reading(error))).collect()
     }
@@ -334,7 +336,8 @@ impl Backend for DiskBackend {
         files.retain(|file| file.column_family_name == table.name());
         files.sort_by(|a, b| a.start_key.cmp(&b.start_key));
         let part_bytes = files.iter().map(|file| file.size).sum::<usize>().div_ceil(parts.max(1));
-        let (mut dividers, mut before) = (Vec::new(), 0);
+        let mut dividers = Vec::new();
+        let mut before = 0;
         for file in files {
             if before + file.size / 2 >= (dividers.len() + 1) * part_bytes.max(PART_BYTES_MIN) {
                 dividers.extend(file.start_key);

@@ -48,7 +48,8 @@ pub fn replacement(open: impl Fn() -> Arc<dyn Backend>, dir: &Path) {
 }
 
 fn an_installed_checkpoint_replaces_all_data(open: Open<'_>, dir: &Path) -> Result<()> {
-    let (source, old) = (open(), open());
+    let source = open();
+    let old = open();
     commit(&*source, |tx| {
         tx.put(Table::Rev, b"a", b"new");
         tx.put(Table::Meta, b"applied", b"2");
@@ -136,7 +137,8 @@ fn the_last_change_of_a_key_in_a_batch_counts(open: Open<'_>) -> Result<()> {
 }
 
 fn a_load_changes_the_same_as_a_commit(open: Open<'_>) -> Result<()> {
-    let (loaded, committed) = (open(), open());
+    let loaded = open();
+    let committed = open();
     // A capital letter deletes a key. The batches have unordered, overwritten and repeated keys.
     for (value, batch) in [b"1", b"2", b"3", b"4", b"5"].into_iter().zip(["cab", "", "dbe", "eCf", "gag"]) {
         let fill = |tx: &mut WriteTx| {

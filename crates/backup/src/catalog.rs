@@ -129,7 +129,8 @@ impl CatalogBuilder {
             reach: Vec::new(),
         };
         let chain = self.chains.entry(id).or_insert_with(empty);
-        (chain.first_written, chain.written) = (chain.first_written.min(written), chain.written.max(written));
+        chain.first_written = chain.first_written.min(written);
+        chain.written = chain.written.max(written);
         if object.name.kind == Kind::Snapshot { &mut chain.snapshots } else { &mut chain.segments }
             .push(object);
         chain
@@ -167,7 +168,8 @@ pub(crate) struct Route {
 impl Route {
     /// The error for points beyond the end, if the chain goes on behind a gap.
     pub(crate) fn gap(&self) -> Option<Error> {
-        let (next, end) = (self.stranded?, self.end);
+        let next = self.stranded?;
+        let end = self.end;
         let what = match next.start > end.revision {
             true => format!("the revisions {} to {}", end.revision + 1, next.start),
             false => format!("the records from {} to {}", times::format(end.time), times::format(next.since)),
@@ -233,7 +235,9 @@ impl Chain {
             .iter()
             .skip(blocks * BLOCK_SEGMENTS)
             .filter(|segment| segment.name.goes_beyond(&base));
-        let (mut end, mut segments, mut skipped) = (base.end(), Vec::new(), Vec::new());
+        let mut end = base.end();
+        let mut segments = Vec::new();
+        let mut skipped = Vec::new();
         for segment in later {
             let name = segment.name;
             if next.is_some_and(|next| {
@@ -290,7 +294,8 @@ impl Chain {
     }
 
     fn ranges(&self) -> Vec<Range> {
-        let (mut ranges, mut counted): (Vec<Range>, Option<Name>) = (Vec::new(), None);
+        let mut ranges: Vec<Range> = Vec::new();
+        let mut counted: Option<Name> = None;
         for leg in self.legs() {
             let from = leg.snapshot.name.end();
             let new = leg.segments.iter().filter(|segment| Some(segment.name) > counted);

@@ -39,12 +39,15 @@ impl Catalog {
         let best = begun
             .pop()
             .ok_or_else(|| self.outside(&format!("state of {} or earlier", times::format(time))))?;
-        let (begin, end, mut found) = (best.begin_time(), best.end(), vec![best]);
+        let begin = best.begin_time();
+        let end = best.end();
+        let mut found = vec![best];
         // The clock of the store does not depend on the writers. It only shows that a lineage has come later.
         let is_successor =
             |chain: &Chain| SUCCESSORS.contains(&chain.id.lineage().wrapping_sub(best.id.lineage()));
         for other in begun.into_iter().rev() {
-            let (is_related, overlaps) = (other.id.has_lineage_of(best.id), other.last_time() > begin);
+            let is_related = other.id.has_lineage_of(best.id);
+            let overlaps = other.last_time() > begin;
             let is_beside =
                 overlaps && other.last_time() >= end.time.min(time).saturating_sub(SILENCE_MILLIS);
             // Users may have changed without a revision.

@@ -132,7 +132,8 @@ mod tests {
 
     #[test]
     fn a_key_file_may_have_comments_blanks_and_several_keys() {
-        let (first, second) = (Keys::new_line(), Keys::new_line());
+        let first = Keys::new_line();
+        let second = Keys::new_line();
         let text = format!("\u{feff}# keys\r\n\r\n  {}\r\n{second}", first.trim().to_uppercase());
         let ids = Keys::parse(text.as_bytes()).unwrap().ids();
         assert_eq!(ids.len(), 2);

@@ -105,7 +105,8 @@ impl Hashes {
         self.incomparable += usize::from(self.is_bumped);
         // Without a live key, etcd's hash depends on how far its compaction has come.
         let mut live = RangeOptions::prefix("");
-        (live.revision, live.count_only) = (revision, true);
+        live.revision = revision;
+        live.count_only = true;
         if self.is_bumped || (source.compacted > 0 && reader.range(&live)?.count == 0) {
             return Ok(());
         }
@@ -176,8 +177,10 @@ impl Replay {
             if !(reader.compact_revision()..=reader.revision()).contains(&revision) {
                 return Ok(None);
             }
-            let (mut range, mut digest) = (RangeOptions::prefix(""), Context::new(&SHA256));
-            (range.revision, range.limit) = (revision, COMPARED_KEYS);
+            let mut range = RangeOptions::prefix("");
+            let mut digest = Context::new(&SHA256);
+            range.revision = revision;
+            range.limit = COMPARED_KEYS;
             loop {
                 let page = reader.range(&range)?.key_values()?;
                 for kv in &page {
@@ -191,7 +194,8 @@ impl Replay {
 
     /// Applies the records of a segment that are new and within the limit. After an error the replay is useless.
     pub(crate) fn apply(&mut self, mut segment: Segment, limit: Limit) -> Result<()> {
-        let (name, reader) = (segment.name, self.store.reader());
+        let name = segment.name;
+        let reader = self.store.reader();
         let foreign = |revision| {
             Error::broken(format!("{name} belongs to another history: revision {revision} differs"))
         };

@@ -172,8 +172,8 @@ impl Backup {
             if sighting.obstacle.is_none() && !options.accept_older_state {
                 self.prove(catalog, chains, &sighting, time).await?;
             }
-            let (route, limit) =
-                (sighting.chain.route_to(options.target)?, Limit { revision: sighting.revision, time });
+            let route = sighting.chain.route_to(options.target)?;
+            let limit = Limit { revision: sighting.revision, time };
             return self.follow(&route, limit, sighting.obstacle, options).await;
         }
         let route = furthest(chains)?.route_to(Target::Latest)?;
@@ -187,7 +187,8 @@ impl Backup {
             if other.id.has_lineage_of(first.id) {
                 continue;
             }
-            let (pair, common) = ([first, *other], first.end().revision.min(other.end().revision));
+            let pair = [first, *other];
+            let common = first.end().revision.min(other.end().revision);
             self.reach_revision(&pair, common, options).await.map_err(|error| match error {
                 Error::Invalid(_) | Error::Ambiguous { .. } | Error::Broken { .. } => {
                     ambiguous("two chains of this time may have different histories", &pair)
@@ -207,7 +208,10 @@ impl Backup {
         options: &RestoreOptions,
     ) -> Result<Replay> {
         let differ = || ambiguous(&format!("several chains have a revision {revision}"), chains);
-        let (mut kept, mut whole, mut broken, mut keys) = (None::<Replay>, Vec::new(), None, None);
+        let mut kept = None::<Replay>;
+        let mut whole = Vec::new();
+        let mut broken = None;
+        let mut keys = None;
         for chain in chains {
             let attempt = async {
                 let route = chain.route_to(Target::Revision(revision))?;
@@ -256,7 +260,8 @@ impl Backup {
     pub(crate) async fn load(&self, snapshot: &Object) -> Result<Replay> {
         let show = |done| self.show("reading the snapshot", done, snapshot.bytes);
         show(0);
-        let (name, file) = (snapshot.name, self.download(snapshot, self.temp_file()?, show).await?);
+        let name = snapshot.name;
+        let file = self.download(snapshot, self.temp_file()?, show).await?;
         self.show("loading the snapshot", 0, 0);
         let private = std::os::unix::fs::PermissionsExt::from_mode(0o700);
         let directory = tempfile::Builder::new()
@@ -274,7 +279,8 @@ impl Backup {
         segments: &[Object],
         limit: Limit,
     ) -> Result<Replay> {
-        let (base, total) = (replay.point(), segments.iter().map(|segment| segment.bytes).sum());
+        let base = replay.point();
+        let total = segments.iter().map(|segment| segment.bytes).sum();
         let reads = segments.iter().copied().map(|object| {
             let backup = self.clone();
             async move { (object, joined(tokio::spawn(async move { backup.segment(&object).await }).await)) }

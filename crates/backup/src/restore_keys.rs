@@ -42,7 +42,8 @@ pub struct KeyOptions {
 impl KeyOptions {
     /// Options that only compare the keys with this prefix.
     pub fn new(prefix: impl Into<Bytes>) -> Self {
-        let (prefix, timeout) = (prefix.into(), Duration::from_secs(5));
+        let prefix = prefix.into();
+        let timeout = Duration::from_secs(5);
         Self {
             prefix,
             delete_newer: false,
@@ -105,7 +106,8 @@ impl Restored {
     ) -> Result<()> {
         let reader = self.replay.reader();
         let mut range = RangeOptions::prefix(options.prefix.clone());
-        (range.limit, range.keys_only) = (PAGE_KEYS.into(), true);
+        range.limit = PAGE_KEYS.into();
+        range.keys_only = true;
         loop {
             let page = reader.range(&range)?;
             let mut old: VecDeque<Bytes> = page.key_values()?.into_iter().map(|kv| kv.key).collect();
@@ -146,7 +148,9 @@ async fn restore_all(
     keys: Listing,
     report: &mut impl FnMut(&[u8], KeyOutcome),
 ) -> Result<()> {
-    let (mut keys, mut in_flight, mut failure) = (keys.into_iter(), FuturesOrdered::new(), None);
+    let mut keys = keys.into_iter();
+    let mut in_flight = FuturesOrdered::new();
+    let mut failure = None;
     loop {
         // After a failure, only the calls in flight are awaited.
         while failure.is_none()
@@ -171,7 +175,8 @@ async fn restore(
     key: Bytes,
     mut live: Option<KeyValue>,
 ) -> Result<KeyOutcome> {
-    let (old, listed) = (reader.get(key.clone())?, live.as_ref().map(|live| live.mod_revision));
+    let old = reader.get(key.clone())?;
+    let listed = live.as_ref().map(|live| live.mod_revision);
     if old.is_some() && live.is_some() {
         live = options.within(client.get(key.clone())).await?.kvs.pop();
     }

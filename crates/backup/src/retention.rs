@@ -72,7 +72,9 @@ impl Catalog {
         let mut times: Vec<i64> =
             snapshots.map(|snapshot| snapshot.name.until).filter(|time| *time <= now).collect();
         times.sort_unstable();
-        let (mut reached, mut left, mut long_gap) = (now, retention, 0);
+        let mut reached = now;
+        let mut left = retention;
+        let mut long_gap = 0;
         for time in times.into_iter().rev() {
             let gap = match reached.saturating_sub(time) {
                 gap if gap > gap_max => std::mem::replace(&mut long_gap, gap_max),
@@ -81,7 +83,8 @@ impl Catalog {
             if gap >= left {
                 break;
             }
-            (reached, left) = (time, left - gap);
+            reached = time;
+            left -= gap;
         }
         reached.saturating_sub(left)
     }

@@ -256,7 +256,8 @@ impl Backup {
 impl Run {
     /// Saves what has happened up to now, and checks that it can be restored.
     async fn stop(&mut self) -> Result<()> {
-        let (deadline, countdown) = (Instant::now() + STOP_TIMEOUT, Countdown::start());
+        let deadline = Instant::now() + STOP_TIMEOUT;
+        let countdown = Countdown::start();
         let source = self.link.as_ref().map(|link| link.source.clone());
         let users = timeout(STOP_RESERVE, async { source?.users().await.ok()? }).await.ok().flatten();
         self.stopping = Some(Stopping { countdown, users, has_requested: false });
@@ -281,7 +282,8 @@ impl Run {
 
     /// Works until `end` is ready, or until a stop is complete.
     async fn until(&mut self, end: impl Future<Output = ()>) -> Result<()> {
-        let (mut end, mut ticks) = (pin!(end), tokio::time::interval(self.options.interval));
+        let mut end = pin!(end);
+        let mut ticks = tokio::time::interval(self.options.interval);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         while !(self.stopping.is_some() && self.link.is_none() && self.is_drained() && !self.is_tidying) {
             self.log_progress();
@@ -316,7 +318,8 @@ impl Run {
     fn warn_of_omissions(&self) {
         let Some(chain) = &self.chain else { return };
         if !self.stopping.is_some_and(|stopping| stopping.countdown.is_over()) {
-            let (revision, time) = (chain.position.revision, times::format(chain.position.time));
+            let revision = chain.position.revision;
+            let time = times::format(chain.position.time);
             self.monitor.warn(&format!(
                 "the source was not followed up to the stop; changes after revision {revision} ({time}) are not saved"
             ));
@@ -356,7 +359,8 @@ impl Run {
         {
             self.monitor.info(&format!("taking a snapshot, because {reason}"));
             let file = self.jobs.backup.temp_file()?;
-            (self.receiving, self.next_report) = (file.try_clone().ok(), now + REPORT_INTERVAL);
+            self.receiving = file.try_clone().ok();
+            self.next_report = now + REPORT_INTERVAL;
             link.follower.request_snapshot(file);
             self.snapshot = SnapshotState::Receiving(now);
             self.stopping = self.stopping.map(|stopping| Stopping { has_requested: true, ..stopping });
@@ -392,7 +396,8 @@ impl Run {
         let is_due = is_audited && self.link.is_some() && self.next_tidy <= now;
         let may_be_full = || self.monitor.update(|status| std::mem::take(&mut status.has_refused_write));
         if !self.is_tidying && (is_due || self.next_rescue <= now && may_be_full()) {
-            (self.next_tidy, self.is_tidying) = (now + HOUR, true);
+            self.next_tidy = now + HOUR;
+            self.is_tidying = true;
             let own = self.chain.as_ref().map(|chain| chain.id);
             let tidy = self.jobs.clone().tidy(own, self.options.snapshot_interval, is_audited);
             self.running.spawn(tidy.map(Done::Tidied));
@@ -561,7 +566,8 @@ impl Run {
             }
             Done::Segment(name) => {
                 let name = name?;
-                (self.is_saving, self.has_saved) = (false, true);
+                self.is_saving = false;
+                self.has_saved = true;
                 self.stored(name.end());
                 self.spool.pop().map_err(self.jobs.backup.temp_error())?;
             }
@@ -571,7 +577,8 @@ impl Run {
                 if let SnapshotState::Saving(_, earliest) = self.snapshot {
                     self.snapshot = SnapshotState::Idle(earliest);
                 }
-                (self.has_saved, self.next_tidy) = (true, Instant::now());
+                self.has_saved = true;
+                self.next_tidy = Instant::now();
                 self.monitor.info(&format!("saved a snapshot of {} bytes: {}", object.bytes, name.end()));
                 self.monitor.update(|status| status.snapshot_time = name.until);
                 self.spool
@@ -579,8 +586,8 @@ impl Run {
                     .map_err(self.jobs.backup.temp_error())?;
                 if let Some(chain) = self.chain.as_mut().filter(|chain| chain.id == name.chain) {
                     if !chain.has_snapshot() {
-                        (self.damage, self.next_audit) =
-                            (None, Instant::now() + self.options.audit_interval());
+                        self.damage = None;
+                        self.next_audit = Instant::now() + self.options.audit_interval();
                         self.monitor.reset(name.last, name.until);
                     }
                     chain.snapshot_saved(object, users);
@@ -588,13 +595,14 @@ impl Run {
                 self.stored(name.end());
             }
             Done::Audited(chain, jobs, audit) => {
-                (self.is_auditing, self.next_audit) = (false, Instant::now() + self.options.audit_interval());
+                self.is_auditing = false;
+                self.next_audit = Instant::now() + self.options.audit_interval();
                 self.jobs = *jobs;
                 return self.audited(chain, audit).await;
             }
             Done::Tidied(result) => {
-                (self.is_tidying, self.next_rescue) =
-                    (false, Instant::now() + 2 * self.options.audit_interval());
+                self.is_tidying = false;
+                self.next_rescue = Instant::now() + 2 * self.options.audit_interval();
                 match result {
                     Ok(neighbours) => {
                         if neighbours.is_uncertain {
@@ -659,8 +667,9 @@ impl Run {
         // An audit may have ended the chain that the link was opened for.
         let Some(chain) = &mut self.chain else { return Ok(()) };
         chain.skip_to(link.follower.start());
-        let (endpoint, revision, time) =
-            (&link.endpoint, chain.position.revision, times::format(chain.position.time));
+        let endpoint = &link.endpoint;
+        let revision = chain.position.revision;
+        let time = times::format(chain.position.time);
         self.monitor
             .info(&format!("following {endpoint} after revision {revision} ({time}) in chain {}", chain.id));
         self.link = Some(link);

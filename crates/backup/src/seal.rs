@@ -75,7 +75,8 @@ impl Sealer {
         if is_last {
             self.deflate.try_finish().expect("a write to memory succeeds");
         }
-        let (mut out, compressed) = (std::mem::take(&mut self.header), self.deflate.get_mut());
+        let mut out = std::mem::take(&mut self.header);
+        let compressed = self.deflate.get_mut();
         // At least one byte stays for the last chunk.
         let full = compressed.len().saturating_sub(1) / CHUNK_BYTES * CHUNK_BYTES;
         for chunk in compressed[..full].chunks_mut(CHUNK_BYTES) {
@@ -121,7 +122,8 @@ impl<W: Write> Opener<W> {
                 broken(&format!("is encrypted with the key {id:016x}, which the key file lacks"))
             }
         })?;
-        let (cipher, inflate) = (Cipher::new(key, header, name), DeflateDecoder::new(sink));
+        let cipher = Cipher::new(key, header, name);
+        let inflate = DeflateDecoder::new(sink);
         Ok(Self { name: name.to_owned(), cipher, buffer: rest.to_vec(), inflate })
     }
 
@@ -182,7 +184,8 @@ mod tests {
     fn contents_of_any_length_come_back() {
         let keys = Keys::none();
         for length in (0..3).chain(CHUNK_BYTES - 80..CHUNK_BYTES + 3).chain([5 * CHUNK_BYTES]) {
-            let (contents, mut sealer) = (noise(length), Sealer::new(&keys, "a"));
+            let contents = noise(length);
+            let mut sealer = Sealer::new(&keys, "a");
             let (first, second) = contents.split_at(length / 2);
             let object = [sealer.push(first, false), sealer.push(second, true)].concat();
             assert!(open(&keys, "a", &object).unwrap() == contents, "{length}");
@@ -232,7 +235,8 @@ mod tests {
 
     #[test]
     fn the_first_key_encrypts_and_every_key_decrypts() {
-        let (old, new) = (Keys::new_line(), Keys::new_line());
+        let old = Keys::new_line();
+        let new = Keys::new_line();
         let sealed = |keys: &Keys| Sealer::new(keys, "a").push(b"x", true);
         let error = |keys: &Keys, object: &[u8]| open(keys, "a", object).unwrap_err().to_string();
         let both = keys(&[&new, &old]);

@@ -53,7 +53,8 @@ impl Segment {
     }
 
     pub(crate) fn next_record(&mut self) -> Result<Option<Record>> {
-        let (name, (revision, time)) = (self.name, self.reached);
+        let name = self.name;
+        let (revision, time) = self.reached;
         let broken = |what: &str| Error::broken(format!("{name} {what} after revision {revision}"));
         if self.rest.is_empty() {
             return if self.reached == (name.last, name.until) { Ok(None) } else { Err(broken("ends")) };

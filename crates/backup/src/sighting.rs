@@ -75,7 +75,8 @@ impl Backup {
             return Ok(());
         }
         let goes_on = catalog.chains.iter().any(|chain| chain.last_time() > time);
-        let (time, then) = (times::format(time), times::format(before.time));
+        let time = times::format(time);
+        let then = times::format(before.time);
         let reason = match later.iter().min_by_key(|next| next.time) {
             Some(next) => format!(
                 "the backup did not observe the cluster between {then} and {}, while it went from revision {} to {}",
@@ -111,7 +112,8 @@ impl Backup {
 
     /// The first observation of a segment after a time.
     async fn next_observation(&self, object: &Object, time: i64) -> Result<Option<Point>> {
-        let (mut segment, mut revision) = (self.segment(object).await?, object.name.start);
+        let mut segment = self.segment(object).await?;
+        let mut revision = object.name.start;
         while let Some(record) = segment.next_record()? {
             match record {
                 Record::Revision(next) => revision = next.revision,
@@ -174,7 +176,8 @@ impl Backup {
         if let Some(gap) = route.gap().filter(|_| time > route.end.time) {
             return Ok(blocked(route.end.revision, gap));
         }
-        let (base, goes_on) = (route.snapshot.name, route.end.time > time);
+        let base = route.snapshot.name;
+        let goes_on = route.end.time > time;
         let seen = |time, revision: i64| Sighting {
             chain,
             revision: revision.max(base.last),
@@ -186,7 +189,8 @@ impl Backup {
         let mut segments = route.segments;
         segments.retain(|segment| may_have_it(&segment.name));
         segments.sort_unstable_by_key(|object| object.name.until);
-        let (mut newest, mut found) = (base.until, Vec::new());
+        let mut newest = base.until;
+        let mut found = Vec::new();
         while let Some(object) = segments.pop().filter(|object| object.name.until > newest) {
             match self.last_observation(&object, time).await {
                 Ok(Some((time, revision))) if time > base.until => {
@@ -205,7 +209,9 @@ impl Backup {
 
     /// The time and the revision of a segment's last observation up to a time.
     async fn last_observation(&self, object: &Object, time: i64) -> Result<Option<(i64, i64)>> {
-        let (mut segment, mut revision, mut found) = (self.segment(object).await?, object.name.start, None);
+        let mut segment = self.segment(object).await?;
+        let mut revision = object.name.start;
+        let mut found = None;
         while let Some(record) = segment.next_record()? {
             match record {
                 Record::Revision(next) => revision = next.revision,

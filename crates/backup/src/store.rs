@@ -74,7 +74,8 @@ impl Store {
     }
 
     fn new(objects: Arc<dyn ObjectStore>, location: &str, directory: Option<PathBuf>) -> Self {
-        let (location, with_checksums) = (location.into(), Arc::default());
+        let location = location.into();
+        let with_checksums = Arc::default();
         Self { objects, with_checksums, location, directory, plain_directory: None }
     }
 
@@ -204,11 +205,13 @@ impl Store {
     }
 
     async fn get(&self, object: &Object, offset: u64, bytes_max: usize) -> Result<Bytes> {
-        let (name, end) = (object.name, object.bytes.min(offset + bytes_max as u64));
+        let name = object.name;
+        let end = object.bytes.min(offset + bytes_max as u64);
         if offset == end {
             return Ok(Bytes::new());
         }
-        let (path, bytes) = (path(&name), usize::try_from(end - offset).unwrap_or(bytes_max));
+        let path = path(&name);
+        let bytes = usize::try_from(end - offset).unwrap_or(bytes_max);
         let request = || self.within(bytes, self.objects.get_range(&path, offset..end));
         // A restore has thousands of requests, so one connection that hangs must not end it.
         let response = match request().await {
@@ -257,14 +260,18 @@ impl Backup {
         let part_bytes = part_bytes(length);
         store.prepare_folder(name.chain).await?;
         let mut sealer = Sealer::new(&self.keys, &name.to_string());
-        let (mut pending, mut offset, mut size) = (Vec::new(), 0, 0);
+        let mut pending = Vec::new();
+        let mut offset = 0;
+        let mut size = 0;
         let mut parts: Option<Box<dyn MultipartUpload>> = None;
         let result = async {
             while offset < length {
                 self.show("saving the snapshot", offset, length);
                 let mut piece =
                     vec![0; usize::try_from(length - offset).unwrap_or(usize::MAX).min(PART_BYTES)];
-                let (file, at, sealed) = (Arc::clone(file), offset, &mut pending);
+                let file = Arc::clone(file);
+                let at = offset;
+                let sealed = &mut pending;
                 offset += piece.len() as u64;
                 let is_last = offset == length;
                 let seal = move || {
@@ -312,7 +319,8 @@ fn path(name: &Name) -> Path {
 
 /// The text of an error, with the causes that the text does not include, and without secrets.
 fn causes(error: &dyn std::error::Error) -> String {
-    let (mut text, mut source) = (error.to_string(), error.source());
+    let mut text = error.to_string();
+    let mut source = error.source();
     while let Some(cause) = source {
         if !text.contains(&cause.to_string()) {
             text = format!("{text}: {cause}");

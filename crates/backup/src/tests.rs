@@ -43,10 +43,12 @@ impl History {
     fn new(chain: ChainId, fork: i64) -> Self {
         let backend = Arc::new(MemBackend::new());
         let mut store = mvcc::Store::open(backend.clone()).unwrap();
-        let (reader, mut history) = (store.reader(), Self { chain, records: Vec::new(), states: Vec::new() });
+        let reader = store.reader();
+        let mut history = Self { chain, records: Vec::new(), states: Vec::new() };
         for revision in 1..=LAST {
             if revision > 1 {
-                let (mut txn, key) = (store.write(), bytes::Bytes::from(format!("k{}", revision % 3)));
+                let mut txn = store.write();
+                let key = bytes::Bytes::from(format!("k{}", revision % 3));
                 let kind = if revision % 5 == 0 { EventType::Delete } else { EventType::Put };
                 match kind {
                     EventType::Delete => drop(txn.delete_range(&key, &bytes::Bytes::new()).unwrap()),
@@ -77,7 +79,8 @@ impl History {
     }
 
     fn snapshot(&self, revision: i64) -> (Name, Vec<u8>) {
-        let (since, until) = (revision * 1000 + 100, revision * 1000 + 200);
+        let since = revision * 1000 + 100;
+        let until = revision * 1000 + 200;
         let name =
             Name { chain: self.chain, start: revision, since, last: revision, until, kind: Kind::Snapshot };
         (name, self.states[index(revision)].0.clone())
@@ -91,9 +94,13 @@ impl History {
             position
         };
         let segment = |cut: &[usize]| {
-            let (start, end, mut records) = (after(cut[0]), after(cut[1]), Vec::new());
+            let start = after(cut[0]);
+            let end = after(cut[1]);
+            let mut records = Vec::new();
             self.records[cut[0]..cut[1]].iter().for_each(|record| record.write(&mut records));
-            let (last, until, kind) = (end.revision, end.time, Kind::Segment);
+            let last = end.revision;
+            let until = end.time;
+            let kind = Kind::Segment;
             let name =
                 Name { chain: self.chain, start: start.revision, since: start.time, last, until, kind };
             (name, SegmentHeader { start, users: None, retention: None, hold_millis: None }.with(&records))
@@ -281,9 +288,7 @@ async fn two_histories_in_one_chain_are_not_mixed() {
 async fn a_history_without_the_hash_of_the_source_is_refused() {
     let mut history = history();
     for (revision, error) in [(10, 0), (12, 1)] {
-        let mut hash = HistoryHash::default();
-        (hash.revision, hash.compacted, hash.hash) =
-            (revision, -1, history.states[index(revision)].1 ^ error);
+        let hash = HistoryHash { revision, compacted: -1, hash: history.states[index(revision)].1 ^ error };
         history.observation(revision).hash = Some(hash);
     }
     let saved = Saved::new(&history.objects());
@@ -298,15 +303,19 @@ async fn a_history_without_the_hash_of_the_source_is_refused() {
 async fn compactions_quotas_and_changed_users_count_from_their_observation_on() {
     let mut history = history();
     let quota = Some(PrefixQuota { prefix: "k".into(), bytes: 0, keys: 5 });
-    let (mut quotas, mut users) = (QuotaList::default(), changes::UsersVersion::default());
+    let mut quotas = QuotaList::default();
+    let mut users = changes::UsersVersion::default();
     quotas.quotas.push(HistoryQuota { quota, history_bytes: 0 });
     users.revision = 2;
     let observation = history.observation(11);
-    (observation.compacted, observation.quotas, observation.users) = (Some(10), Some(quotas), Some(users));
+    observation.compacted = Some(10);
+    observation.quotas = Some(quotas);
+    observation.users = Some(users);
     let saved = Saved::new(&history.objects());
     for (time, expected) in [(observed(11) - 1, (-1, false, None)), (observed(11), (10, true, Some(9200)))] {
         let restored = saved.restore(Target::Time(time)).await.unwrap();
-        let (compacted, stale_users) = (restored.replay.reader().compact_revision(), restored.stale_users());
+        let compacted = restored.replay.reader().compact_revision();
+        let stale_users = restored.stale_users();
         let path = saved.directory.path().join("out.db");
         restored.write(fs::File::create(&path).unwrap()).await.unwrap();
         assert!(datadir::verify_snapshot(&path).unwrap());
@@ -323,7 +332,8 @@ fn a_time_that_two_clusters_have_needs_a_choice() {
         |cluster| History::new(ChainId::random(cluster), 0).objects().into_iter().map(|(name, _)| name);
     let is_ambiguous =
         |catalog: &Catalog, target| matches!(catalog.route_to(target), Err(Error::Ambiguous { .. }));
-    let (one_cluster, mut two) = (catalog(names(7).chain(names(7))), catalog(names(7).chain(names(8))));
+    let one_cluster = catalog(names(7).chain(names(7)));
+    let mut two = catalog(names(7).chain(names(8)));
     assert!(one_cluster.route_to(Target::Latest).is_ok());
     assert!(is_ambiguous(&two, Target::Latest) && is_ambiguous(&two, Target::Time(5000)));
     let chosen = two.chains[0].id;
@@ -344,7 +354,8 @@ fn the_retention_keeps_what_every_later_time_needs() {
         ..*name
     };
     let all: Vec<Name> = old.iter().copied().chain(old.iter().map(later)).collect();
-    let (whole, mut counts) = (catalog(all), Vec::new());
+    let whole = catalog(all);
+    let mut counts = Vec::new();
     for cutoff in (1250..40_000).step_by(250) {
         let rest = catalog(whole.retained(cutoff));
         assert!(rest.problems().is_empty(), "{cutoff}");
@@ -405,7 +416,8 @@ fn a_running_backup_follows_a_jump_ahead_only_after_the_window() {
 
 #[test]
 fn a_chain_from_the_future_is_not_taken_for_the_newest() {
-    let (now, hour) = (times::now(), 3_600_000);
+    let now = times::now();
+    let hour = 3_600_000;
     let error = snapshots_at(&[now - hour, now + hour]).route_to(Target::Latest).unwrap_err();
     assert!(error.to_string().contains("a chain ends in the future"), "{error}");
     let route = snapshots_at(&[now - hour, now + hour]).route_to(Target::Time(now)).unwrap();
@@ -428,8 +440,8 @@ fn a_saved_time_from_the_future_does_not_keep_the_age_low() {
 
 #[tokio::test]
 async fn a_backup_of_7c17a6f_is_restored() {
-    let (files, temporary) =
-        (concat!(env!("CARGO_MANIFEST_DIR"), "/src/tests/7c17a6f"), TempDir::new().unwrap());
+    let files = concat!(env!("CARGO_MANIFEST_DIR"), "/src/tests/7c17a6f");
+    let temporary = TempDir::new().unwrap();
     let keys = Keys::read(format!("{files}/key").as_ref()).unwrap();
     let backup =
         Backup::new(Store::open(&format!("{files}/store")).unwrap(), keys, temporary.path().to_owned());

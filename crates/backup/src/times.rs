@@ -50,7 +50,8 @@ fn duration(text: &str) -> Option<Duration> {
         text = text.replace(&format!("{word}s"), unit).replace(word, unit);
     }
     let go = |text: &str| GoDuration::parse(text).ok()?.to_std();
-    let (mut total, mut rest) = (Duration::ZERO, text.as_str());
+    let mut total = Duration::ZERO;
+    let mut rest = text.as_str();
     for (unit, hours) in [('w', 7 * 24), ('d', 24)] {
         if let Some((number, after)) = rest.split_once(unit) {
             number.parse::<f64>().ok()?;
@@ -139,7 +140,8 @@ fn printed(text: &str, now: i64) -> Option<i64> {
 }
 
 fn absolute(text: &str, now: i64) -> Option<i64> {
-    let (text, today) = (text.to_ascii_uppercase().replace("UTC", "Z").replace(',', "."), format(now));
+    let text = text.to_ascii_uppercase().replace("UTC", "Z").replace(',', ".");
+    let today = format(now);
     let (date, rest) = match text.find([':', '-']).filter(|at| text[*at..].starts_with('-')) {
         Some(_) => text.split_once(['T', ' ']).unwrap_or((&text, "00:00")),
         None => (today.get(..10)?, text.as_str()),

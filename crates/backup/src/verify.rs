@@ -121,16 +121,19 @@ impl Backup {
     }
 
     async fn examine(&self, catalog: &Catalog) -> Result<Findings> {
-        let (mut findings, mut read) = (Findings::default(), BTreeSet::new());
+        let mut findings = Findings::default();
+        let mut read = BTreeSet::new();
         for chain in &catalog.chains {
             if let Some(error) = chain.missing_snapshot() {
                 findings.add(chain.segments[0].name, error, findings.verified.newest)?;
             }
-            let (mut before, mut replayed) = (findings.verified.newest, None);
+            let mut before = findings.verified.newest;
+            let mut replayed = None;
             for leg in chain.legs() {
                 read.insert(leg.snapshot.name);
                 let attempt = async {
-                    let (name, replayed) = (leg.snapshot.name, replayed.take());
+                    let name = leg.snapshot.name;
+                    let replayed = replayed.take();
                     let replay = self.load(&leg.snapshot).await?;
                     if replayed.is_some() {
                         findings.compared(name, replayed == replay.digest(name.last).await?);

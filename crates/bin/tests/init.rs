@@ -95,7 +95,8 @@ impl Workstation {
 
     /// The inode and the contents of everything in the working directory, by the names below `prod`.
     fn files(&self) -> BTreeMap<String, (u64, String)> {
-        let (mut files, mut directories) = (BTreeMap::new(), vec![self.0.path().to_owned()]);
+        let mut files = BTreeMap::new();
+        let mut directories = vec![self.0.path().to_owned()];
         while let Some(directory) = directories.pop() {
             for path in fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path()) {
                 let name = path.strip_prefix(self.path("")).unwrap_or(&path).display().to_string();
@@ -217,7 +218,8 @@ fn only_a_new_backup_directory_or_one_with_a_backup_is_marked() {
 #[test]
 fn the_script_of_an_earlier_release_is_replaced_unless_it_was_edited() {
     let workstation = Workstation::with_cluster("");
-    let (released, current) = (include_str!("init/install-0.1.4"), workstation.read("a/install"));
+    let released = include_str!("init/install-0.1.4");
+    let current = workstation.read("a/install");
     let with_crlf = include_str!("init/install-0.1.5").replace('\n', "\r\n");
     let scripts = [released.to_owned(), with_crlf, format!("{released}true\n")];
     for (member, script) in ["a", "b", "c"].iter().zip(&scripts) {
@@ -327,7 +329,8 @@ fn a_missing_source_is_no_change() {
         workstation.write(name, &text);
     }
     for file in ["root-password", "backup.key"] {
-        let (source, secret) = (format!("root/{file}"), workstation.read(&format!("root/{file}")));
+        let source = format!("root/{file}");
+        let secret = workstation.read(&format!("root/{file}"));
         // A member's edit is no copy.
         workstation.write(&format!("a/{file}"), "edited");
         fs::remove_file(workstation.path(&source)).unwrap();
@@ -353,9 +356,10 @@ fn an_added_member_gets_the_edits_that_all_members_have() {
     let workstation = Workstation::with_cluster("");
     let bundle = workstation.read("a/ca.crt") + &Workstation::with_cluster("").read("a/ca.crt");
     for (member, line_end) in [("a", "\n"), ("b", "\r\n"), ("c", "")] {
-        let (name, write) = (format!("{member}/etcd-rs.env"), |name: &str, text: &str| {
+        let name = format!("{member}/etcd-rs.env");
+        let write = |name: &str, text: &str| {
             fs::write(workstation.path(name), text).unwrap();
-        });
+        };
         workstation.edit(&name, "1GiB", "4GiB");
         workstation.edit(&name, "ETCD_AUTH_ROOT", "#ETCD_AUTH_ROOT");
         let added =
@@ -645,7 +649,8 @@ fn a_member_moves_to_a_new_address_and_leaves_with_its_directory() {
 /// Regression: new addresses for all members started a second, empty cluster.
 #[test]
 fn one_member_must_stay_on_its_host_unless_the_backup_guards_the_new_hosts() {
-    let (all, reason) = ("prod a=10.0.1.1 b=10.0.1.2 c=10.0.1.3", "second, empty cluster");
+    let all = "prod a=10.0.1.1 b=10.0.1.2 c=10.0.1.3";
+    let reason = "second, empty cluster";
     for flags in ["", "--backup /nonexistent/backups"] {
         let workstation = Workstation::with_cluster(flags);
         workstation.expect_refusal(all, reason);
@@ -779,7 +784,8 @@ fn a_renewal_replaces_only_the_certificates_of_its_cas_and_their_keys() {
 
 #[test]
 fn a_trusted_ca_is_never_replaced() {
-    let (workstation, other) = (Workstation::with_cluster(""), Workstation::with_cluster(""));
+    let workstation = Workstation::with_cluster("");
+    let other = Workstation::with_cluster("");
     for file in ["authorities/ca.key", "authorities/peer-ca.crt", "authorities"] {
         fs::rename(workstation.path(file), workstation.path("../aside")).unwrap();
         workstation.expect_refusal("prod --renew", "a new CA would not match");

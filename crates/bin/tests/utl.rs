@@ -384,7 +384,8 @@ fn a_replaced_file_is_invalidated() {
 
 #[test]
 fn a_command_that_waits_for_a_lock_opens_the_new_file() {
-    let (files, other) = (Files::new(&[]), Files::new(&[("finishedCompactRev", COMPACTED)]));
+    let files = Files::new(&[]);
+    let other = Files::new(&[("finishedCompactRev", COMPACTED)]);
     let expected = other.utl("hashkv DB").1;
     assert_ne!(files.utl("hashkv DB").1, expected);
     let old = File::open(files.database()).unwrap();
@@ -521,7 +522,8 @@ fn invalid_pages_are_reported() {
 
 #[test]
 fn a_restored_member_has_the_hash_of_the_snapshot() {
-    let (finished, scheduled) = (("finishedCompactRev", COMPACTED), ("scheduledCompactRev", COMPACTED));
+    let finished = ("finishedCompactRev", COMPACTED);
+    let scheduled = ("scheduledCompactRev", COMPACTED);
     for meta in [&[][..], &[scheduled], &[finished, scheduled]] {
         let files = Files::new(meta);
         let (code, said) = files.log(

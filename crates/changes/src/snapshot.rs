@@ -58,7 +58,9 @@ pub(crate) async fn receive_pieces(
     // A member measures its whole state before it sends the first piece.
     let mut pieces = within_scan(client, client.snapshot()).await?;
     let mut next = within_scan(client, pieces.next()).await?;
-    let (mut hash, mut tail, mut first) = (Context::new(&SHA256), Vec::new(), None);
+    let mut hash = Context::new(&SHA256);
+    let mut tail = Vec::new();
+    let mut first = None;
     while let Some(piece) = next {
         first.get_or_insert_with(|| clock.stamp());
         write(&piece)
@@ -92,7 +94,8 @@ impl Contents {
     /// The file is damaged, or is no snapshot.
     pub fn read<S: Source>(reader: &Reader<S>) -> Result<Self> {
         let compacted = compacted(reader)?;
-        let (mut position, mut is_bumped) = (Position::default(), false);
+        let mut position = Position::default();
+        let mut is_bumped = false;
         let mut records = keys(reader)?.cursor();
         while let Some(record) = records.next_record()? {
             let revision = main_revision(record.key)?;

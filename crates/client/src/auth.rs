@@ -100,7 +100,8 @@ mod tests {
     /// Logs in where only the endpoint that is tried last answers, after `seconds`. Returns the number of
     /// tried endpoints.
     async fn log_in(options: ConnectOptions, seconds: u64) -> Result<usize> {
-        let (endpoints, asked) = (options.endpoints.len(), Cell::new(0));
+        let endpoints = options.endpoints.len();
+        let asked = Cell::new(0);
         let core = Arc::new(Core::new(options)?);
         let answer = core.authenticate(AuthenticateRequest::default(), |_, _| {
             asked.set(asked.get() + 1);

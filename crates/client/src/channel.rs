@@ -338,8 +338,10 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn reopened_connections_skip_the_same_endpoints() {
-        let (pool, options) = (pool(), ConnectOptions::default());
-        let (first, second) = (pool.reopened(&options).unwrap(), pool.reopened(&options).unwrap());
+        let pool = pool();
+        let options = ConnectOptions::default();
+        let first = pool.reopened(&options).unwrap();
+        let second = pool.reopened(&options).unwrap();
         first.connections[1].mark_down();
         assert_eq!([turn(&first), turn(&second)], [0, 2]);
     }

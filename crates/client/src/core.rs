@@ -34,7 +34,8 @@ pub(crate) struct Core {
 impl Core {
     pub(crate) fn new(options: ConnectOptions) -> Result<Self> {
         let pool = Pool::new(&options)?;
-        let (runtime, (runtime_alive, receiver)) = (Handle::current(), oneshot::channel());
+        let runtime = Handle::current();
+        let (runtime_alive, receiver) = oneshot::channel();
         runtime.spawn(receiver);
         let core = Self {
             pool,

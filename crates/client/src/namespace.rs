@@ -100,7 +100,8 @@ impl Namespace {
         if self.is_empty() {
             return Ok(bytes);
         }
-        let (method, mut result) = (Method::from_path(path).ok_or_else(|| no_rule(path))?, None);
+        let method = Method::from_path(path).ok_or_else(|| no_rule(path))?;
+        let mut result = None;
         rules(self, Payload::Encoded { method, bytes: &bytes, result: &mut result });
         result.unwrap_or_else(|| if method.has_keys() { Err(no_rule(path)) } else { Ok(bytes) })
     }
@@ -332,10 +333,12 @@ mod tests {
         let sent: UsageRequest = decode(sent).unwrap();
         assert_eq!((&sent.prefix[..], &sent.from[..]), (&b"a/"[..], &b""[..]));
         let usage = |prefix: &'static str| Usage { prefix: prefix.into(), ..Usage::default() };
-        let (total, children) = (Some(usage("a/")), vec![usage("a/b/")]);
+        let total = Some(usage("a/"));
+        let children = vec![usage("a/b/")];
         let response = UsageResponse { total, children, next: "a/c/".into(), ..UsageResponse::default() };
         let seen = namespace.response(method, response.encode_to_vec().into()).unwrap();
-        let (total, children) = (Some(usage("")), vec![usage("b/")]);
+        let total = Some(usage(""));
+        let children = vec![usage("b/")];
         let expected = UsageResponse { total, children, next: "c/".into(), ..UsageResponse::default() };
         assert_eq!(decode::<UsageResponse>(seen).unwrap(), expected);
     }
@@ -365,7 +368,8 @@ mod tests {
         }
         let responses = |prefix: &'static str, foreign: &[&'static str]| {
             let space = Space { prefix: prefix.into(), ..Space::default() };
-            let (total, children) = (Some(space.clone()), vec![space]);
+            let total = Some(space.clone());
+            let children = vec![space];
             let space = SpaceResponse { total, children, next: prefix.into(), ..SpaceResponse::default() };
             let heat = Some(Heat { prefix: prefix.into(), ..Heat::default() });
             let load =

@@ -149,7 +149,8 @@ impl Core {
         let mut unreachable_since = Instant::now();
         let mut backoff = Backoff::new();
         let mut logged_in = false;
-        let (mut left, mut unsent_left) = (READ_ATTEMPTS, UNSENT_REPEATS);
+        let mut left = READ_ATTEMPTS;
+        let mut unsent_left = UNSENT_REPEATS;
         let mut others_left = self.options.endpoints.len().saturating_sub(1);
         loop {
             let connection = self.pool.pick();

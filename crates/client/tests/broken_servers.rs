@@ -126,7 +126,8 @@ impl Store {
         if let Some(bytes) = budget {
             pages = pages.byte_budget(bytes);
         }
-        let (mut kvs, mut largest) = (Vec::new(), 0);
+        let mut kvs = Vec::new();
+        let mut largest = 0;
         while let Some(page) = pages.next().await? {
             largest = largest.max(page.encoded_len());
             kvs.extend(page.kvs);
@@ -143,7 +144,8 @@ impl Fake {
 
     async fn start(&self) -> SocketAddr {
         let kv = KvServer::new(self.clone());
-        let (lease, watch) = (LeaseServer::new(self.clone()), WatchServer::new(self.clone()));
+        let lease = LeaseServer::new(self.clone());
+        let watch = WatchServer::new(self.clone());
         let service = service_fn(move |request: http::Request<Incoming>| match request.uri().path() {
             "/etcdserverpb.Lease/LeaseKeepAlive" => lease.clone().call(request),
             "/etcdserverpb.Watch/Watch" => watch.clone().call(request),
@@ -258,7 +260,8 @@ impl Lease for Fake {
         &self,
         request: Request<Streaming<LeaseKeepAliveRequest>>,
     ) -> Result<Response<Self::LeaseKeepAliveStream>, Status> {
-        let (renewals, expired) = (self.renewals.clone(), self.expired.clone());
+        let renewals = self.renewals.clone();
+        let expired = self.expired.clone();
         let renew = move |LeaseKeepAliveRequest { id }| {
             renewals.iter().for_each(|renewals| renewals.send(id).unwrap_or(()));
             let ttl = if expired.load(Ordering::SeqCst) { 0 } else { 60 };
@@ -517,7 +520,8 @@ async fn a_page_gets_the_time_of_the_small_pages_that_it_replaces() {
     let store = Store::new(&[(70, 1), (80, 2400), (5, 1)]);
     let address = Fake { store: Some(Arc::new(store)), ..Fake::default() }.start().await;
     let client = Client::connect(ConnectOptions::new([address.to_string()])).await.unwrap();
-    let (mut pages, mut seconds) = (client.get("k").prefix().pages(10).byte_budget(100_000), Vec::new());
+    let mut pages = client.get("k").prefix().pages(10).byte_budget(100_000);
+    let mut seconds = Vec::new();
     for _ in 0..5 {
         seconds.push(pages.timeout(Duration::from_secs(5)).as_secs());
         pages.next().await.unwrap().unwrap();

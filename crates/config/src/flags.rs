@@ -216,7 +216,8 @@ fn with_two_dashes(
     command: &Command,
     mut args: impl Iterator<Item = String>,
 ) -> Result<Vec<String>, Refusal> {
-    let (mut line, mut previous) = (vec!["etcd-rs".to_owned()], "");
+    let mut line = vec!["etcd-rs".to_owned()];
+    let mut previous = "";
     while let Some(arg) = args.next() {
         let name =
             arg.strip_prefix('-').map(|rest| rest.trim_start_matches('-').split('=').next().unwrap_or(rest));
@@ -330,7 +331,8 @@ fn configure(
     environment: &[(String, String)],
 ) -> Result<(Config, StartupNotices), Refusal> {
     let mut notices = StartupNotices::default();
-    let (mut config, mut given) = (Config::default(), Given::default());
+    let mut config = Config::default();
+    let mut given = Given::default();
     for flag in table::all() {
         let Some(value) = &typed_value(matches, flag) else { continue };
         flag.set(&mut config, value).map_err(|why| {
@@ -357,7 +359,9 @@ fn configure(
     let mut lines = file::KeyLines::new();
     if let Some(path) = from_file {
         let contents = file::read(path).map_err(Refusal::startup)?;
-        (config, given, lines) = (contents.config, contents.given, contents.lines);
+        config = contents.config;
+        given = contents.given;
+        lines = contents.lines;
         config.config_file = Some(path.into());
         notices.push(StartupNotice::FromFile(path.into()));
         for (key, line) in contents.unknown {

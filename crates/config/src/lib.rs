@@ -418,7 +418,8 @@ impl Config {
                 "--console requires --enable-grpc-gateway, through which the page reads",
             ));
         }
-        let (heartbeat, election) = (self.heartbeat_interval.as_millis(), self.election_timeout.as_millis());
+        let heartbeat = self.heartbeat_interval.as_millis();
+        let election = self.election_timeout.as_millis();
         if heartbeat == 0 {
             return Err(Error::config("--heartbeat-interval must be >0 (set to 0ms)"));
         }

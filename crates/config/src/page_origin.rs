@@ -17,7 +17,9 @@ impl PageOrigin {
     /// Parses `SCHEME://HOST` with an optional port and final slash.
     pub fn parse(text: &str) -> Option<Self> {
         let uri: Uri = text.to_ascii_lowercase().parse().ok()?;
-        let (scheme, host, port) = (uri.scheme_str()?, uri.host()?, uri.port_u16());
+        let scheme = uri.scheme_str()?;
+        let host = uri.host()?;
+        let port = uri.port_u16();
         let has_only_host = uri.authority()?.as_str() == host;
         if text.contains(['@', '?', '#', '*']) || uri.path() != "/" || (port.is_none() && !has_only_host) {
             return None;

@@ -26,7 +26,8 @@ pub struct RestoreRequest {
 impl RestoreRequest {
     /// An empty text asks for nothing.
     pub fn parse(text: &str) -> Result<Self> {
-        let (mut request, mut parts) = (Self::default(), text.split('@'));
+        let mut request = Self::default();
+        let mut parts = text.split('@');
         if text.is_empty() {
             return Ok(request);
         }

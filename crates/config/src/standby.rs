@@ -95,8 +95,9 @@ impl StandbyOptions {
 
     /// The TLS settings for plain HTTP requests to the source.
     pub fn tls(&self) -> tls::Settings {
-        let (trusted_ca_file, cert_file, key_file) =
-            (self.cacert.clone(), self.cert.clone(), self.key.clone());
+        let trusted_ca_file = self.cacert.clone();
+        let cert_file = self.cert.clone();
+        let key_file = self.key.clone();
         tls::Settings { trusted_ca_file, cert_file, key_file, ..tls::Settings::default() }
     }
 }

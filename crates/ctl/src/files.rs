@@ -36,6 +36,7 @@ pub fn output_path(argument: &[u8]) -> Result<PathBuf> {
 
 /// Whether `path` still refers to this file.
 pub fn is_named(file: &File, path: &Path) -> io::Result<bool> {
-    let (file, named) = (file.metadata()?, fs::metadata(path)?);
+    let file = file.metadata()?;
+    let named = fs::metadata(path)?;
     Ok((file.dev(), file.ino()) == (named.dev(), named.ino()))
 }

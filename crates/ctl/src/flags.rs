@@ -125,7 +125,8 @@ impl Parsed {
             return Err(format!("bad flag syntax: --{}", text(arg)));
         }
         let mut parts = arg.splitn(2, |byte| *byte == b'=');
-        let (name, value) = (text(parts.next().unwrap_or_default()), parts.next());
+        let name = text(parts.next().unwrap_or_default());
+        let value = parts.next();
         let flag =
             flags.iter().find(|flag| flag.name == name).ok_or_else(|| format!("unknown flag: --{name}"))?;
         let value = match value {
@@ -166,7 +167,8 @@ impl Parsed {
 
     fn set(&mut self, flag: &'static Flag, value: String) -> Result<(), String> {
         flag.check(&value).map_err(|why| {
-            let (value, name) = (go::quote(value.as_bytes()), go::quote(flag.shown().as_bytes()));
+            let value = go::quote(value.as_bytes());
+            let name = go::quote(flag.shown().as_bytes());
             format!("invalid argument {value} for {name} flag: {why}")
         })?;
         match self.values.get_mut(flag.name) {
@@ -219,8 +221,8 @@ impl Parsed {
 /// pflag's message, without the text after the letter. Other tools take a password there, as in `-pSECRET`.
 fn unknown_shorthand(letter: char, arg: &str, after: &str) -> String {
     let is_harmless = after.is_empty() || arg.parse::<f64>().is_ok();
-    let (before, after) =
-        (&arg[..arg.len() - after.len()], if is_harmless { after } else { crate::secrets::HIDDEN });
+    let before = &arg[..arg.len() - after.len()];
+    let after = if is_harmless { after } else { crate::secrets::HIDDEN };
     format!("unknown shorthand flag: {} in -{before}{after}", go::quote_char(letter))
 }
 

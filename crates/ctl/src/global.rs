@@ -220,7 +220,8 @@ impl Globals {
 
     /// The options of a client for these endpoints, with the user's credentials.
     pub(crate) fn own_options(&self, endpoints: Vec<String>) -> Result<ConnectOptions> {
-        let (options, token) = (self.anonymous_options(endpoints)?, self.value("auth-jwt-token"));
+        let options = self.anonymous_options(endpoints)?;
+        let token = self.value("auth-jwt-token");
         let credentials = if token.is_empty() { self.credentials()? } else { None };
         Ok(match credentials {
             Some((name, password)) => options.user(name, password),

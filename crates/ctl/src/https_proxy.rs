@@ -31,7 +31,8 @@ fn variable(name: &str) -> String {
 }
 
 fn choose(proxy: &str, exceptions: &str, address: &str) -> Option<Intercept> {
-    let (host, port) = (net::host(address), &address[address.rfind(':')?..]);
+    let host = net::host(address);
+    let port = &address[address.rfind(':')?..];
     if host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback()) {
         return None;
     }
@@ -69,7 +70,8 @@ fn with_escaped_login(proxy: &str) -> String {
 }
 
 async fn connect_either_way(proxy: &Intercept, address: &str) -> io::Result<TcpStream> {
-    let (mut tunnel, direct) = (pin!(tunnel(proxy, address)), pin!(net::connect(address)));
+    let mut tunnel = pin!(tunnel(proxy, address));
+    let direct = pin!(net::connect(address));
     let first = match tokio::time::timeout(HEAD_START, &mut tunnel).await {
         Ok(opened) => Either::Left((opened, direct)),
         Err(_) => select(tunnel, direct).await,
@@ -157,7 +159,8 @@ mod tests {
             let expected = format!(
                 "CONNECT {address} HTTP/1.1\r\nHost: {address}\r\nProxy-Authorization: Basic bWU6c2VjcmV0\r\n\r\n"
             );
-            let (mut stream, mut request) = (listener.accept().await.unwrap().0, vec![0; expected.len()]);
+            let mut stream = listener.accept().await.unwrap().0;
+            let mut request = vec![0; expected.len()];
             stream.read_exact(&mut request).await.unwrap();
             assert_eq!(request, expected.as_bytes());
             stream.write_all(response.as_bytes()).await.unwrap();

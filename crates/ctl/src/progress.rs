@@ -112,7 +112,8 @@ impl ElapsedTime {
     pub fn show(work: &'static str) -> Self {
         let (running, ended) = mpsc::channel();
         let thread = thread::Builder::new().spawn(move || {
-            let (mut progress, began) = (Progress::logged(work), Instant::now());
+            let mut progress = Progress::logged(work);
+            let began = Instant::now();
             while ended.recv_timeout(Duration::from_secs(1)) == Err(RecvTimeoutError::Timeout) {
                 progress.show(None, || format!("{work} for {} s", began.elapsed().as_secs()));
             }

@@ -57,7 +57,8 @@ pub fn redact(message: &str) -> String {
 
 /// `secret` gets the text from each `mark` on, and returns the place of a secret in it. That place is not empty.
 fn hide_each(text: &str, mark: &str, secret: impl Fn(&str) -> Option<Range<usize>>) -> String {
-    let (mut shown, mut rest) = (String::new(), text);
+    let mut shown = String::new();
+    let mut rest = text;
     while let Some(at) = rest.find(mark) {
         let (kept, hidden, end) = match secret(&rest[at..]) {
             Some(place) => (place.start, HIDDEN, place.end),

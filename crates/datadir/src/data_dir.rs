@@ -223,7 +223,8 @@ impl DataDir {
     pub fn remember_log(&self, wal_dir: Option<&Path>) -> Result<()> {
         let log = self.log(wal_dir);
         let log = std::path::absolute(&log).unwrap_or(log);
-        let (mark, text) = (self.member.join(LOG), format!("{}\n", log.display()));
+        let mark = self.member.join(LOG);
+        let text = format!("{}\n", log.display());
         if fs::read(&mark).is_ok_and(|known| known == text.as_bytes()) {
             return Ok(());
         }

@@ -62,7 +62,8 @@ pub(crate) fn describe(
 fn checked_by_every_release(mut txn: TxnRequest) -> TxnRequest {
     let is_checked = |op: &mut RequestOp| {
         if let Some(Op::RequestPut(put)) = &mut op.request {
-            (put.lease, put.prev_kv) = (0, false);
+            put.lease = 0;
+            put.prev_kv = false;
         }
         !matches!(op.request, Some(Op::RequestTxn(_)))
     };
@@ -107,7 +108,8 @@ mod tests {
     fn member() -> StateMachine {
         let mut member = empty();
         let users = ["root", "app"].into_iter().flat_map(|name| {
-            let (user, role) = (name.to_owned(), name.to_owned());
+            let user = name.to_owned();
+            let role = name.to_owned();
             [
                 Change::UserAdd(pb::AuthUserAddRequest { name: user.clone(), ..Default::default() }),
                 Change::RoleAdd(pb::AuthRoleAddRequest { name: role.clone() }),
@@ -136,7 +138,8 @@ mod tests {
     /// revision is `replayed` below it.
     fn is_disputed(member: &StateMachine, user: &str, command: Command, (age, replayed): (u64, u64)) -> bool {
         let revision = member.state().users.rules().revision();
-        let (username, auth_revision) = (user.to_owned(), revision - age);
+        let username = user.to_owned();
+        let auth_revision = revision - age;
         let request = Request { username, auth_revision, command: Some(command), ..Default::default() };
         describe(member.state(), revision - replayed, &request).is_some()
     }

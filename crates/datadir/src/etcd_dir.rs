@@ -211,7 +211,10 @@ impl EtcdDir {
                 "this member has committed entry {committed}, but the most up-to-date log ends with entry {last}"
             )));
         }
-        (self.continuation, self.last, self.left_out, self.term) = (Some(entries.to_owned()), last, 0, term);
+        self.continuation = Some(entries.to_owned());
+        self.last = last;
+        self.left_out = 0;
+        self.term = term;
         let mut entries = self.entries_after(committed, last)?;
         while let Some(entry) = entries.next()? {
             if entry.kind != i32::from(EntryKind::Normal) {
@@ -376,8 +379,10 @@ impl Survey {
             (Err(wal::Error::Missing { .. }), Some(sent)) => wal::Reader::open(dir, sent + 1)?,
             (reader, _) => reader?,
         };
-        let (mut metadata, mut state, mut last, mut snapshots) =
-            (None, HardState::default(), (0, 0), Vec::new());
+        let mut metadata = None;
+        let mut state = HardState::default();
+        let mut last = (0, 0);
+        let mut snapshots = Vec::new();
         while let Some(record) = reader.next_record()? {
             match record {
                 Record::Metadata(data) => metadata = Some(data),
@@ -393,7 +398,9 @@ impl Survey {
         })?;
         let snapshot =
             snapshots.into_iter().filter(|(_, index)| *index <= state.commit).max().unwrap_or_default();
-        let (end, last, snapshot) = (last.max(snapshot), last.1, snapshot.1);
+        let end = last.max(snapshot);
+        let last = last.1;
+        let snapshot = snapshot.1;
         let LogMetadata { node_id, cluster_id } = metadata;
         Ok(Self { node_id, cluster_id, state, last, end, snapshot, torn: reader.torn().cloned() })
     }
@@ -544,7 +551,8 @@ mod tests {
             }
             let state = HardState { term: 1, vote: ID, commit: self.commit };
             records.push((3, state.encode_to_vec()));
-            let (mut crc, mut log) = (0, Vec::new());
+            let mut crc = 0;
+            let mut log = Vec::new();
             for (kind, data) in records {
                 crc = crc32c::crc32c_append(crc, &data);
                 let record = Framed { kind, crc, data: data.into() }.encode_to_vec();

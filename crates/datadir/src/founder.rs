@@ -68,7 +68,8 @@ impl Founder {
         wal_dir: Option<&Path>,
         write: impl AsyncFnOnce(&Path) -> Result<T>,
     ) -> Result<T> {
-        let (part, owner) = (unfinished::path(data_dir), Owner::of(data_dir));
+        let part = unfinished::path(data_dir);
+        let owner = Owner::of(data_dir);
         let give = |created: &[Option<PathBuf>]| {
             if let Some(owner) = owner {
                 created.iter().flatten().for_each(|dir| owner.give(dir));

@@ -269,7 +269,8 @@ mod tests {
         let backend = Arc::new(MemBackend::new());
         let mut machine = open_for_replay(backend, identity).unwrap();
         let state = Arc::clone(machine.state());
-        let (name, role) = ("root".to_owned(), "root".to_owned());
+        let name = "root".to_owned();
+        let role = "root".to_owned();
         let options = Some(UserAddOptions { no_password: true });
         let user = pb::AuthUserAddRequest { name: name.clone(), options, ..Default::default() };
         let commands = [

@@ -36,7 +36,8 @@ pub async fn convert_restored(
     name: &str,
     incarnation: u64,
 ) -> Result<()> {
-    let (member, part) = (dir.join("member"), unfinished::path(dir));
+    let member = dir.join("member");
+    let part = unfinished::path(dir);
     let converted = part.join("member");
     if !data_dir::has_etcd(&member) && !converted.exists() {
         // A crash after the last rename leaves an empty directory.

@@ -33,7 +33,8 @@ impl<'a> Selection<'a> {
     pub(crate) fn keeps_record(&mut self, key: &[u8], lease: LeaseId) -> bool {
         let mut keeps = self.is_everything();
         for (_, is_found) in self.prefixes.iter_mut().filter(|(prefix, _)| key.starts_with(prefix)) {
-            (keeps, *is_found) = (true, true);
+            keeps = true;
+            *is_found = true;
         }
         if keeps && let Some(is_used) = self.leases.get_mut(&lease.get().to_be_bytes()[..]) {
             *is_used = true;

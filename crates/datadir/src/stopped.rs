@@ -130,7 +130,8 @@ impl StoppedMember {
             state.raise_if_due().map_err(failed)?;
         }
         let provenance = state.provenance(&copy);
-        let (backend, reader) = (state.backend, state.machine.state().reader.clone());
+        let backend = state.backend;
+        let reader = state.machine.state().reader.clone();
         Ok(Some(Self {
             backend,
             reader,
@@ -214,7 +215,8 @@ impl CopiedState {
             members = dir.origin().unwrap_or_default().members;
         }
         let (start, forced_mark, incarnations) = state.life.stored();
-        let (member_id, cluster_id) = (state.member_id.get(), state.cluster_id.get());
+        let member_id = state.member_id.get();
+        let cluster_id = state.cluster_id.get();
         Provenance { member_id, cluster_id, members, start, forced_mark, incarnations }
     }
 }

@@ -101,7 +101,8 @@ mod tests {
     fn only_the_remains_of_an_attempt_count_as_free() {
         for log in ["wal", "data/logs/wal"] {
             let dir = tempfile::tempdir().unwrap();
-            let (data, wal) = (dir.path().join("data"), dir.path().join(log));
+            let data = dir.path().join("data");
+            let wal = dir.path().join(log);
             fs::create_dir_all(&wal).unwrap();
             assert!(check_free(&data, Some(&wal)).is_err());
             fs::create_dir_all(path(&data).join("state")).unwrap();

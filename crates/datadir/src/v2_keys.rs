@@ -18,8 +18,10 @@ const FIRST_LEASE: i64 = 0x7632_0000_0000_0000;
 pub(crate) fn add(old: &v2::Replay, identity: Identity, backend: Arc<dyn Backend>) -> Result<(i64, u64)> {
     mvcc::raise_revision(&*backend, old.index() - 1)?;
     let machine = open_for_replay(backend, identity)?;
-    let (state, mut store) = (Arc::clone(machine.state()), machine.into_store());
-    let (mut txn, mut lease) = (store.write(), FIRST_LEASE);
+    let state = Arc::clone(machine.state());
+    let mut store = machine.into_store();
+    let mut txn = store.write();
+    let mut lease = FIRST_LEASE;
     let grant = |ttl| loop {
         lease += 1;
         let granted = state.lessor.grant(txn.tx(), LeaseId::new(lease), ttl, Duration::ZERO);

@@ -110,8 +110,10 @@ impl DbBuilder {
         self,
         open: impl FnOnce(Arc<ReadAccess>, &dyn Fn() -> bool) -> Result<S> + Send + 'static,
     ) -> Result<Db> {
-        let ((ended, end), (opened, ready)) = (watch::channel(None), oneshot::channel());
-        let ((jobs, queued), access) = (JobQueue::new(end), Arc::new(ReadAccess::default()));
+        let (ended, end) = watch::channel(None);
+        let (opened, ready) = oneshot::channel();
+        let (jobs, queued) = JobQueue::new(end);
+        let access = Arc::new(ReadAccess::default());
         let shared = Arc::clone(&access);
         let thread = JoinedThread::spawn("db-writer", move || {
             let outcome = panic::catch_unwind(AssertUnwindSafe(|| {
@@ -221,7 +223,8 @@ impl Db {
 
     /// Runs [`Txn::put`] as a transaction, and returns its revision.
     pub async fn put(&self, key: impl Into<Bytes>, value: impl Into<Bytes>) -> Result<i64> {
-        let (key, value) = (key.into(), value.into());
+        let key = key.into();
+        let value = value.into();
         self.transact(|txn| txn.put(key, value).map(|()| txn.revision())).await
     }
 
@@ -285,7 +288,8 @@ impl Db {
     /// # Errors
     /// [`Error::LeaseNotFound`].
     pub async fn keep_alive(&self, lease: LeaseId) -> Result<LeaseKeeper> {
-        let ((reply, response), jobs) = (oneshot::channel(), self.0.jobs.clone());
+        let (reply, response) = oneshot::channel();
+        let jobs = self.0.jobs.clone();
         // The writer creates the keeper, so that it is dropped if this future is.
         let reply =
             move |renewed: Result<()>| drop(reply.send(renewed.map(|()| LeaseKeeper { jobs, lease })));
@@ -379,7 +383,8 @@ impl Db {
     /// [`Error::NoSpace`], or the file cannot be written. The database stays open.
     #[cfg(feature = "rocksdb")]
     pub async fn snapshot(&self, path: impl AsRef<std::path::Path>) -> Result<i64> {
-        let (access, path) = (Arc::clone(&self.0.access), path.as_ref().to_owned());
+        let access = Arc::clone(&self.0.access);
+        let path = path.as_ref().to_owned();
         let (caller, _is_waiting) = oneshot::channel::<()>();
         let save = tokio::task::spawn_blocking(move || {
             let is_cancelled =

@@ -81,7 +81,8 @@ impl Disk {
 
     fn open_locked(directory: Arc<Directory>, access: Arc<ReadAccess>) -> Result<Self> {
         access.dir.get_or_init(|| directory.path.clone());
-        let (mut reserve, now) = (Reserve::find(&directory.path), Instant::now());
+        let mut reserve = Reserve::find(&directory.path);
+        let now = Instant::now();
         let backend = JournaledBackend::open(&directory, &mut reserve).map_err(Error::of_files)?;
         let mut disk = Self {
             directory,
@@ -143,7 +144,8 @@ impl Disk {
 
     /// Frees space until `is_enough`, or until nothing more can be done soon. Returns whether it is enough.
     fn free_until(&mut self, urgency: Urgency, is_enough: impl Fn(&Self) -> bool) -> Result<bool> {
-        let (since, mut goes_on) = (self.waiting_since.unwrap_or_else(Instant::now), true);
+        let since = self.waiting_since.unwrap_or_else(Instant::now);
+        let mut goes_on = true;
         self.measure();
         while goes_on && !is_enough(self) {
             self.waiting_since.get_or_insert_with(Instant::now);
@@ -222,11 +224,13 @@ impl Disk {
 
     /// Opens a stalled backend again, unless a snapshot reads it. Readers wait meanwhile; watchers and leases stay as they are.
     fn reopen(&mut self, store: &mut Store) -> Result<()> {
-        let (access, begun) = (Arc::clone(&self.access), Instant::now());
+        let access = Arc::clone(&self.access);
+        let begun = Instant::now();
         let Some(mut for_snapshots) = access.backend.try_write() else { return Ok(()) };
         let mut for_reads = access.reader.write();
         // After a failure, readers find nothing and learn the reason.
-        (*for_snapshots, *for_reads) = (None, None);
+        *for_snapshots = None;
+        *for_reads = None;
         self.stop_background_work();
         store.replace(Store::open(Arc::new(MemBackend::new()))?);
         self.backend = None;
@@ -235,7 +239,8 @@ impl Disk {
             durable::descriptors::retry(|| JournaledBackend::open(&self.directory, &mut self.reserve));
         self.backend = Some(Arc::new(backend.map_err(Error::storage)?));
         store.replace(Store::open(self.backend())?);
-        (*for_snapshots, *for_reads) = (Some(self.backend()), Some(store.reader()));
+        *for_snapshots = Some(self.backend());
+        *for_reads = Some(store.reader());
         // Attempts that keep failing take a small part of the time.
         self.next_reopen = Instant::now() + RETRY.max(10 * begun.elapsed());
         self.measure_tables()

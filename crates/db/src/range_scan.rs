@@ -36,7 +36,9 @@ impl ScanPage {
         let limit = usize::try_from(options.limit).ok().filter(|limit| *limit > 0).unwrap_or(usize::MAX);
         // With a limit, the stream would count the keys beyond it.
         let mut stream = reader.stream(options.clone().limit(0), CHUNK_BYTES)?;
-        let (mut kvs, mut bytes, mut more) = (Vec::new(), 0, true);
+        let mut kvs = Vec::new();
+        let mut bytes = 0;
+        let mut more = true;
         while more && bytes < PAGE_BYTES {
             let chunk = stream.next_chunk()?;
             if options.revision <= 0 {
@@ -47,7 +49,8 @@ impl ScanPage {
             more = !chunk.last && kvs.len() < limit;
         }
         kvs.truncate(limit);
-        let (revision, count) = (options.revision, i64::try_from(kvs.len()).unwrap_or(i64::MAX));
+        let revision = options.revision;
+        let count = i64::try_from(kvs.len()).unwrap_or(i64::MAX);
         let kvs = RangeResult { revision, kvs, count, more }.key_values()?;
         let rest = kvs.last().filter(|_| more).map(|last| {
             options.key = [&last.key[..], &[0]].concat().into();

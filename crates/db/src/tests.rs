@@ -140,7 +140,8 @@ fn noise(bytes: usize) -> Vec<u8> {
 /// Regression: the files kept their size after a compaction, even after a restart.
 #[tokio::test]
 async fn a_compaction_frees_disk_space_even_if_a_close_interrupts_it() {
-    let (dir, value) = (tempfile::tempdir().unwrap(), noise(1 << 20));
+    let dir = tempfile::tempdir().unwrap();
+    let value = noise(1 << 20);
     let mut db = Db::open(&dir).await.unwrap();
     for closes in [false, true] {
         let revisions = try_join_all((0..14).map(|_| db.put("key", value.clone()))).await.unwrap();
@@ -181,7 +182,9 @@ async fn the_limit_in_bytes_counts_only_history_and_applies_only_if_set() {
 async fn revisions_arrive_whole_for_prompt_slow_and_late_watchers() {
     let db = Db::in_memory().await.unwrap();
     let watch = async || db.watch("key").prefix().revision(2).await.unwrap().revisions();
-    let (mut prompt, slow, mut expected) = (watch().await, watch().await, Vec::new());
+    let mut prompt = watch().await;
+    let slow = watch().await;
+    let mut expected = Vec::new();
     for revision in 2..100 {
         // The large ones exceed a chunk of history and a fragment.
         let keys = if revision % 40 == 0 { 3000 } else { 3 };

@@ -73,7 +73,8 @@ impl Txn<'_, '_> {
         value: impl Into<Bytes>,
         lease: LeaseId,
     ) -> Result<()> {
-        let (key, value): (Bytes, Bytes) = (key.into(), value.into());
+        let key: Bytes = key.into();
+        let value: Bytes = value.into();
         if key.is_empty() {
             return Err(Error::Invalid("a key must not be empty".to_owned()));
         }

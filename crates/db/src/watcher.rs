@@ -79,10 +79,12 @@ impl IntoFuture for WatchBuilder {
     type IntoFuture = Pin<Box<dyn Future<Output = Result<Watcher>> + Send>>;
 
     fn into_future(self) -> Self::IntoFuture {
-        let (Self { jobs, request }, (reply, response)) = (self, oneshot::channel());
+        let Self { jobs, request } = self;
+        let (reply, response) = oneshot::channel();
         let queue = jobs.clone();
         queue.send(Job::Watch(Box::new(move |hub| {
-            let (outbox, (wake, woken)) = (Arc::new(DecodingOutbox::new(RESPONSES_MAX)), mpsc::channel(1));
+            let outbox = Arc::new(DecodingOutbox::new(RESPONSES_MAX));
+            let (wake, woken) = mpsc::channel(1);
             let stream = hub.open(Arc::new(WakingOutbox { outbox: Arc::clone(&outbox), wake }));
             hub.create(stream, &request);
             drop(reply.send(Watcher { jobs, stream, outbox, woken, items: VecDeque::new(), end: None }));

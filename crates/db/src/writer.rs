@@ -93,7 +93,8 @@ impl Writer {
         limits: HistoryLimits,
         access: &ReadAccess,
     ) -> Result<Self> {
-        let (mut store, mut leased) = (Store::open(storage.backend())?, Vec::new());
+        let mut store = Store::open(storage.backend())?;
+        let mut leased = Vec::new();
         let retention = Retention::new(limits, &store.write())?;
         store.for_each_leased(|key, lease| leased.push((lease, key.to_vec())));
         let options = lease::Options {
@@ -145,7 +146,8 @@ impl Writer {
     }
 
     fn status(&mut self) -> Status {
-        let (reader, watches) = (self.store.reader(), self.hub.stats());
+        let reader = self.store.reader();
+        let watches = self.hub.stats();
         let mut status = Status {
             revision: reader.revision(),
             compact_revision: reader.compact_revision().max(0),
@@ -162,9 +164,12 @@ impl Writer {
 
     /// Commits a batch of jobs, and returns the number of changed keys.
     fn commit(&mut self, jobs: impl Iterator<Item = (Instant, Job)>) -> Result<usize> {
-        let (mut batch, mut replies, mut done_until) =
-            (self.store.write(), Vec::<Reply>::new(), self.opened.elapsed());
-        let (mut renewals, mut inquiries, storage) = (Vec::new(), Vec::new(), &mut *self.storage);
+        let mut batch = self.store.write();
+        let mut replies = Vec::<Reply>::new();
+        let mut done_until = self.opened.elapsed();
+        let mut renewals = Vec::new();
+        let mut inquiries = Vec::new();
+        let storage = &mut *self.storage;
         for (number, (called, job)) in (1..).zip(jobs) {
             let called = called.duration_since(self.opened);
             match job {
@@ -202,7 +207,8 @@ impl Writer {
             }
         }
         // Watchers still need the history of this batch, so it is counted afterwards.
-        let (published, compacted) = (self.hub.revision(), batch.compact_revision());
+        let published = self.hub.revision();
+        let compacted = batch.compact_revision();
         if let Some(oldest) = self.retention.due(published, compacted, storage.is_short())
             && oldest > compacted
             && storage.admit(Purpose::AutomaticCompaction, batch.tx()).is_ok()
@@ -245,7 +251,8 @@ mod tests {
     #[test]
     fn a_renewal_in_time_counts_from_its_response() {
         for (called, lives) in [(999, true), (1001, false)] {
-            let (mut writer, at) = (writer_with_lease(), Duration::from_secs);
+            let mut writer = writer_with_lease();
+            let at = Duration::from_secs;
             writer.opened -= at(5000);
             let job = (writer.opened + at(called), Job::Renew(LEASE, Renewal::Call, Box::new(drop)));
             writer.commit([job].into_iter()).unwrap();
@@ -259,9 +266,12 @@ mod tests {
     fn a_lease_lives_while_it_is_kept_and_for_its_time_to_live_afterwards() {
         let renewals = [None, Some(Renewal::Call), Some(Renewal::NewKeeper), Some(Renewal::DroppedKeeper)];
         for sequence in 0..1_usize << 12 {
-            let (mut writer, mut keepers, mut left) = (writer_with_lease(), 0, Some(1000_u64));
+            let mut writer = writer_with_lease();
+            let mut keepers = 0;
+            let mut left = Some(1000_u64);
             for step in [0, 3, 6, 9].map(|shift| sequence >> shift) {
-                let (pause, renewal) = ([600, 5000][step & 1], renewals[(step >> 1) & 3]);
+                let pause = [600, 5000][step & 1];
+                let renewal = renewals[(step >> 1) & 3];
                 left = left.and_then(|left| if keepers > 0 { Some(left) } else { left.checked_sub(pause) });
                 left = left.map(|left| renewal.map_or(left, |_| 1000));
                 match renewal {

@@ -127,7 +127,8 @@ pub fn is_problem(finding: &Finding) -> bool {
 /// The report for scripts and the console. Unlike the JSON of the gateway, it omits no empty field.
 #[must_use]
 pub fn json(report: &CheckClusterResponse) -> Value {
-    let (mut findings, mut unchecked) = (Vec::new(), Vec::new());
+    let mut findings = Vec::new();
+    let mut unchecked = Vec::new();
     for finding @ Finding { check, id, members, peer, text, action, .. } in &report.findings {
         if finding.severity() == Severity::Unchecked {
             unchecked.push(json!({ "check": check, "members": members, "text": text }));

@@ -119,7 +119,8 @@ impl Scrape {
 
     fn describe_state(&self, member: &mut SurveyedMember) {
         let share = |used: Option<f64>, limit: Option<f64>| Some(Share { used: used?, limit: limit? });
-        let (facts, quota) = (&mut member.facts, self.get("etcd_server_quota_backend_bytes"));
+        let facts = &mut member.facts;
+        let quota = self.get("etcd_server_quota_backend_bytes");
         if self.get("etcd_server_has_leader") == Some(0.0) {
             facts.leader = Some(0);
         }
@@ -139,7 +140,9 @@ impl Scrape {
         facts.files = share(self.get("process_open_fds"), self.get("process_max_fds"));
         let [used, budget] = ["used", "budget"]
             .map(|kind| self.sum(&format!("etcd_rs_memory_{kind}_bytes"), "part", &["keys"]));
-        (facts.memory, facts.disk, facts.history) = (share(used, budget), self.disk(), self.history());
+        facts.memory = share(used, budget);
+        facts.disk = self.disk();
+        facts.history = self.history();
         facts.replication = Some(Replication {
             lag_seconds: self.get("etcd_rs_standby_lag_seconds").unwrap_or(0.0),
             has_stopped: self.sum("etcd_rs_standby_role", "role", &["stopped"]).is_some(),
@@ -171,7 +174,8 @@ impl Scrape {
     }
 
     fn describe_load(&self, before: &Self, seconds: f64, member: &mut SurveyedMember) {
-        let (facts, cpu) = (&mut member.facts, "process_cpu_seconds_total");
+        let facts = &mut member.facts;
+        let cpu = "process_cpu_seconds_total";
         facts.cpu = self.get(cpu).zip(before.get(cpu)).map(|(now, before)| CpuTime {
             running: (now - before) / seconds,
             waiting: None,
@@ -184,7 +188,8 @@ impl Scrape {
         let [granted, revoked] =
             ["granted", "revoked"].map(|how| self.get(&format!("etcd_debugging_lease_{how}_total")));
         facts.leases = granted.zip(revoked).map(|(granted, revoked)| granted - revoked);
-        let (mut results, earlier) = (self.results(), before.results());
+        let mut results = self.results();
+        let earlier = before.results();
         for (code, calls) in &mut results {
             *calls -= earlier.get(code).unwrap_or(&0.0);
         }

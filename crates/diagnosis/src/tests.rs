@@ -181,8 +181,11 @@ fn the_id_tells_the_findings_of_a_check_apart() {
 fn no_check_passes_for_a_member_without_facts() {
     let mut cluster = cluster("*round_trips={}");
     let member = &mut cluster.members[1];
-    (member.facts, member.lag, member.version) = (MemberFacts::default(), None, None);
-    (member.differences, member.clock) = (None, None);
+    member.facts = MemberFacts::default();
+    member.lag = None;
+    member.version = None;
+    member.differences = None;
+    member.clock = None;
     assert_eq!(diagnose(&cluster).passed, ["quorum", "alarms", "voters"]);
     cluster.is_partial = true;
     assert!(diagnose(&cluster).passed.is_empty());

@@ -39,7 +39,8 @@
 //! let at = Duration::from_secs;
 //! lessor.promote(at(0), Duration::ZERO);
 //!
-//! let (id, mut tx) = (LeaseId::new(7), backend.begin());
+//! let id = LeaseId::new(7);
+//! let mut tx = backend.begin();
 //! assert_eq!(lessor.grant(&mut tx, id, 10, at(1))?, 10);
 //! lessor.attach(id, b"lock")?;
 //! backend.commit(tx)?;

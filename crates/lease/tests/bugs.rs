@@ -23,7 +23,8 @@ fn at(seconds: u64) -> Duration {
 fn a_lease_revoked_while_its_checkpoint_is_cleared_cannot_be_renewed() {
     let backend = MemBackend::new();
     let lessor = primary(&backend);
-    let (id, mut tx) = (LeaseId::new(1), backend.begin());
+    let id = LeaseId::new(1);
+    let mut tx = backend.begin();
     lessor.grant(&mut tx, id, 1000, at(0)).unwrap();
     lessor.checkpoint(&mut tx, Checkpoint { id, remaining_ttl: 700 }, at(300));
 
@@ -133,7 +134,8 @@ fn an_expired_lease_is_returned_once_if_retries_are_disabled() {
 /// A snapshot replaces all leases; queue entries of the old ones must not remain.
 #[test]
 fn a_reset_removes_leases_that_are_not_in_the_snapshot() {
-    let (old, new) = (MemBackend::new(), MemBackend::new());
+    let old = MemBackend::new();
+    let new = MemBackend::new();
     let lessor = primary(&old);
     lessor.grant(&mut old.begin(), LeaseId::new(1), 10, at(0)).unwrap();
     let mut tx = new.begin();

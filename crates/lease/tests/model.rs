@@ -107,7 +107,8 @@ impl Model {
     }
 
     fn renewed(&mut self, id: i64) -> Result<i64, &'static str> {
-        let (now, keeps_time) = (self.now, self.keeps_time());
+        let now = self.now;
+        let keeps_time = self.keeps_time();
         match self.find(id) {
             _ if !keeps_time => Err("not primary"),
             None => Err("not found"),
@@ -138,9 +139,12 @@ impl Model {
     }
 
     fn demote(&mut self) {
-        (self.primary, self.paused) = (false, None);
+        self.primary = false;
+        self.paused = None;
         for lease in &mut self.leases {
-            (lease.expiry, lease.again, lease.is_short) = (None, None, false);
+            lease.expiry = None;
+            lease.again = None;
+            lease.is_short = false;
         }
     }
 }
@@ -184,7 +188,8 @@ fn play(steps: &[Step]) {
                     let ttl = ttl.max(MIN_TTL);
                     assert_eq!(granted.unwrap(), ttl);
                     let expiry = model.primary.then(|| model.time() + seconds(ttl));
-                    let (again, keys) = (None, BTreeSet::new());
+                    let again = None;
+                    let keys = BTreeSet::new();
                     model.leases.push(Plain { id, ttl, remaining: 0, is_short: false, expiry, again, keys });
                 }
             }

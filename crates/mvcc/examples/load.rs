@@ -71,9 +71,11 @@ fn key(n: u64) -> Bytes {
 }
 
 fn timed<T>(what: &str, times: u64, run: impl FnOnce() -> Result<T>) -> Result<T> {
-    let (start, cpu) = (Instant::now(), cpu_time()?);
+    let start = Instant::now();
+    let cpu = cpu_time()?;
     let result = run()?;
-    let (took, cpu) = (start.elapsed(), cpu_time()? - cpu);
+    let took = start.elapsed();
+    let cpu = cpu_time()? - cpu;
     let each = |time: Duration| time.as_nanos() as f64 / times as f64;
     println!("{what:45} {:12.0} ns each, {:12.0} ns of this thread's CPU", each(took), each(cpu));
     Ok(result)

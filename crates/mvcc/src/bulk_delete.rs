@@ -67,13 +67,16 @@ pub(crate) fn write(
         part.put(Table::Meta, MARK, &mark);
         store.commit(std::mem::take(part))
     };
-    let (mut part, mut buffer, mut bytes, mut tombstone) =
-        (WriteTx::new(), KeyBuffer::default(), Vec::new(), Vec::new());
+    let mut part = WriteTx::new();
+    let mut buffer = KeyBuffer::default();
+    let mut bytes = Vec::new();
+    let mut tombstone = Vec::new();
     index_entry::encode_tombstone(&mut tombstone);
     for BulkDelete { first, keys } in deletes {
         for (item, sub) in keys.iter(0).zip(first.sub()..) {
-            let (key, previous, revision) =
-                (item.key(&mut buffer), item.meta(), Revision::new(first.main(), sub));
+            let key = item.key(&mut buffer);
+            let previous = item.meta();
+            let revision = Revision::new(first.main(), sub);
             let len = key_value::stored_len(key, &previous) as u64;
             let predecessor = Predecessor { revision: previous.mod_revision, len };
             bytes.clear();
@@ -101,8 +104,9 @@ pub(crate) fn undo_unfinished(backend: &dyn Backend, revision: i64) -> Result<()
             format!("the mark does not follow revision {revision}"),
         ));
     }
-    let (mut records, mut part, mut entry) =
-        (backend.scan(Table::Rev, &mark, None)?, backend.begin(), Vec::new());
+    let mut records = backend.scan(Table::Rev, &mark, None)?;
+    let mut part = backend.begin();
+    let mut entry = Vec::new();
     while let Some((place, value)) = records.next()? {
         let tombstone = Record::decode(value).filter(|record| record.tombstone);
         let found = tombstone.and_then(|record| KeyValue::decode(record.kv)).zip(Revision::from_bytes(place));

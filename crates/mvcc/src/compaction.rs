@@ -195,7 +195,8 @@ impl Progress {
             shared.backend.begin_deletes()?;
         }
         let mut tx = shared.backend.begin();
-        let (mut deleted, mut bytes) = (Vec::new(), 0);
+        let mut deleted = Vec::new();
+        let mut bytes = 0;
         let Saved { finished, target, position, .. } = self.saved;
         let mut entry = Vec::new();
         let next = scan(shared, position, target, scanned, |revision, record, place| {

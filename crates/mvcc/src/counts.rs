@@ -56,12 +56,15 @@ impl Shared {
     /// The number of keys in a span at an old revision; `None` if a scan of the span is cheaper.
     pub(crate) fn count_by_changes(&self, span: Span<'_>, revision: i64) -> Result<Option<usize>> {
         let view = self.view.load();
-        let (keys, now) = (range::ranks(&view.tree, span).len(), view.revision);
+        let keys = range::ranks(&view.tree, span).len();
+        let now = view.revision;
         drop(view);
         if usize::try_from(now - revision).is_ok_and(|requests| requests >= keys) {
             return Ok(None);
         }
-        let (mut steps, mut created, mut deleted) = (0, 0, 0);
+        let mut steps = 0;
+        let mut created = 0;
+        let mut deleted = 0;
         let rest =
             compaction::scan(self, Revision::new(revision + 1, 0), now, usize::MAX, |_, record, place| {
                 let kv = KeyValue::decode(record.kv).ok_or_else(|| corrupt_record(place))?;

@@ -42,8 +42,8 @@ impl<'a> Export<'a> {
     /// # Errors
     /// The backend failed or is corrupt.
     pub fn new(view: &'a dyn ReadTx) -> Result<Self> {
-        let (State { revision, scheduled, .. }, finished) =
-            (State::load_from(view)?, Saved::load_from(view)?.finished);
+        let State { revision, scheduled, .. } = State::load_from(view)?;
+        let finished = Saved::load_from(view)?.finished;
         // The tombstones of an unfinished commit may follow.
         let end = Revision::new(revision.saturating_add(1), 0).to_bytes();
         Ok(Self {
@@ -113,7 +113,9 @@ impl<'a> Import<'a> {
     /// incomplete until [`finish`](Self::finish) succeeds.
     #[must_use]
     pub fn new(backend: &'a dyn Backend, scheduled: i64, finished: i64) -> Self {
-        let (tx, live, last) = (backend.begin(), Live::default(), Revision::default());
+        let tx = backend.begin();
+        let live = Live::default();
+        let last = Revision::default();
         Self { backend, tx, live, scheduled, finished, last, written: 0, keys: 0, batch_bytes: BATCH_BYTES }
     }
 
@@ -225,7 +227,8 @@ impl<'a> Import<'a> {
     /// # Errors
     /// The revisions contradict each other, or `bump` is negative or too large; or the backend failed.
     pub fn finish(mut self, bump: Option<i64>) -> Result<Imported> {
-        let (scheduled, finished) = (self.scheduled, self.finished);
+        let scheduled = self.scheduled;
+        let finished = self.finished;
         let reached = self.last.main().max(scheduled).max(finished).max(1);
         let corrupt = |what: &str| Error::corrupt(Table::Meta, &[], what);
         let (revision, scheduled) = match bump {

@@ -35,7 +35,8 @@ pub fn key_value(bytes: &[u8]) {
 
 /// Uses the bytes as a user's key, as the key of an `index` entry, and as its value.
 pub fn index_entry(bytes: &[u8]) {
-    let (mut entry, mut key) = (Vec::new(), Vec::new());
+    let mut entry = Vec::new();
+    let mut key = Vec::new();
     index_entry::encode_entry(bytes, Revision::new(1, 2), &mut entry);
     let (prefix, revision) = index_entry::split(&entry).expect("what was encoded decodes");
     assert_eq!(index_entry::decode_key(prefix, &mut key), Some(()));
@@ -43,7 +44,8 @@ pub fn index_entry(bytes: &[u8]) {
 
     if let Some((prefix, revision)) = index_entry::split(bytes) {
         assert_eq!(Revision::from_bytes(&revision.to_bytes()), Some(revision));
-        let (mut entry, mut key) = (Vec::new(), Vec::new());
+        let mut entry = Vec::new();
+        let mut key = Vec::new();
         if index_entry::decode_key(prefix, &mut key).is_some() {
             index_entry::encode_entry(&key, revision, &mut entry);
             assert_eq!(entry, bytes, "each key has one encoding");

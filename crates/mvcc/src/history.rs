@@ -101,7 +101,8 @@ impl Shared {
             };
             return Ok((found, keys));
         }
-        let (mut found, mut keys) = (VecDeque::new(), 0);
+        let mut found = VecDeque::new();
+        let mut keys = 0;
         self.for_each_at(options.span(), revision, |key, meta| {
             keys += 1;
             if !options.passes(&meta) {
@@ -135,7 +136,8 @@ impl Shared {
         mut visit: impl FnMut(&[u8], KeyMeta) -> bool,
     ) -> Result<()> {
         let newest = index_entry::descending(Revision::new(revision, i64::MAX));
-        let (mut from, mut to) = (Vec::new(), Vec::new());
+        let mut from = Vec::new();
+        let mut to = Vec::new();
         match span {
             Span::One(key) => {
                 index_entry::encode_key(key, &mut from);
@@ -174,7 +176,9 @@ impl Shared {
         request_bytes_max: usize,
     ) -> Result<Option<Vec<Changes>>> {
         let mut history: Vec<Changes> = Vec::new();
-        let (mut bytes, mut request_start, mut is_cut) = (0_u64, 0, false);
+        let mut bytes = 0_u64;
+        let mut request_start = 0;
+        let mut is_cut = false;
         self.for_each_change(Revision::new(from, 0), last, |revision, change, size| {
             let full = !history.is_empty() && (history.len() >= max_revisions || bytes >= max_bytes as u64);
             match history.last_mut() {
@@ -207,7 +211,10 @@ impl Shared {
         from: Revision,
         max_bytes: usize,
     ) -> Result<(Changes, Option<Revision>)> {
-        let (main, mut changes, mut bytes, mut next) = (from.main(), Vec::new(), 0, None);
+        let main = from.main();
+        let mut changes = Vec::new();
+        let mut bytes = 0;
+        let mut next = None;
         self.for_each_change(from, main, |revision, change, size| {
             next = (bytes > max_bytes as u64).then_some(revision);
             changes.extend(next.is_none().then_some(change));
@@ -298,7 +305,8 @@ impl Walk<'_> {
             if place != self.place {
                 self.place.clear();
                 self.place.extend_from_slice(place);
-                (steps, done_with) = (0, false);
+                steps = 0;
+                done_with = false;
             }
             if !done_with && revision.main() <= self.revision {
                 let meta = index_entry::decode_value(value, revision).ok_or_else(|| corrupt_entry(entry))?;
@@ -308,7 +316,8 @@ impl Walk<'_> {
                         .ok_or_else(|| corrupt_entry(&self.place))?;
                     return Ok(Some(meta));
                 }
-                (steps, done_with) = (0, true);
+                steps = 0;
+                done_with = true;
             }
             steps += 1;
             if steps == STEPS_MAX {

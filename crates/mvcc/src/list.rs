@@ -55,7 +55,8 @@ impl Reader {
     /// As [`ReadTxn::list`].
     pub fn with_list<T>(&self, options: &RangeOptions, read: impl FnOnce(&List<'_>, i64) -> T) -> Result<T> {
         let ReadTxn { shared, view } = self.read();
-        let (list, revision) = (shared.list(&view, options)?, view.revision);
+        let list = shared.list(&view, options)?;
+        let revision = view.revision;
         drop(view);
         Ok(read(&list, revision))
     }

@@ -14,7 +14,8 @@ impl Reader {
     pub fn limit_caches(&self, value_bytes: usize, old_index_bytes: usize) {
         let shared = self.current.load();
         shared.values.resize(value_bytes);
-        let (view, mut pins) = (shared.view.load(), shared.pins.lock());
+        let view = shared.view.load();
+        let mut pins = shared.pins.lock();
         pins.bytes_max = Some(old_index_bytes);
         pins.trim(&view.tree);
     }

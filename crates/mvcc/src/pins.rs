@@ -34,7 +34,8 @@ impl Pins {
     pub(crate) fn pin(&mut self, view: &View) {
         let commits = self.commits;
         if let Some(pin) = self.pins.iter_mut().find(|pin| pin.revision == view.revision) {
-            (pin.used, pin.is_idle) = (commits, false);
+            pin.used = commits;
+            pin.is_idle = false;
             return;
         }
         if self.pins.len() == PINS_MAX {
@@ -50,7 +51,8 @@ impl Pins {
 
     pub(crate) fn find(&mut self, revision: i64) -> Option<Tree> {
         let pin = self.pins.iter_mut().find(|pin| pin.revision == revision)?;
-        (pin.used, pin.is_idle) = (self.commits, false);
+        pin.used = self.commits;
+        pin.is_idle = false;
         Some(pin.tree.clone())
     }
 

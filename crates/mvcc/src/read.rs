@@ -150,7 +150,8 @@ impl Reader {
     /// [`Error::Compacted`] if the revision is compacted; otherwise the backend failed or is corrupt.
     pub fn weigh_past(&self, options: &RangeOptions, keys_max: i64) -> Result<Option<u64>> {
         let has_values = !options.keys_only || options.target == Target::Value;
-        let (mut keys, mut bytes) = (0, 0);
+        let mut keys = 0;
+        let mut bytes = 0;
         self.current.load().for_each_at(options.span(), options.revision, |key, meta| {
             bytes += (KEY_OVERHEAD + key.len() + if has_values { meta.value_size } else { 0 }) as u64;
             keys += 1;

@@ -80,7 +80,8 @@ fn part(load: &IndexLoad<'_>, from: &[u8], to: Option<&[u8]>) -> Result<Builder>
     let snapshot = backend.read()?;
     let mut entries = snapshot.scan(Table::Index, from, to)?;
     let mut builder = Builder::new(Arc::clone(meter));
-    let (mut place, mut key) = (Vec::new(), Vec::new());
+    let mut place = Vec::new();
+    let mut key = Vec::new();
     let mut steps = 0;
     while let Some((entry, value)) = entries.next()? {
         let corrupt = |detail: &str| Error::corrupt(Table::Index, entry, detail);

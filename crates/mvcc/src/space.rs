@@ -124,7 +124,8 @@ impl SpaceScan {
         if end.as_ref().is_some_and(|end| *end <= first) {
             return Ok(false);
         }
-        let (mut entries, mut read) = (backend.scan(Table::Index, &first, end.as_deref())?, 0);
+        let mut entries = backend.scan(Table::Index, &first, end.as_deref())?;
+        let mut read = 0;
         while let Some((entry, value)) = entries.next()? {
             if read >= self.entries_max.max(1) {
                 *start = entry.to_vec();
@@ -147,7 +148,9 @@ impl SpaceScan {
                 let live =
                     |meta: KeyMeta| Usage { keys: 1, bytes: (space.key.len() + meta.value_size) as u64 };
                 space.usage = meta.map(live).unwrap_or_default();
-                (space.history_bytes, space.entries, *superseded_at) = (0, 0, None);
+                space.history_bytes = 0;
+                space.entries = 0;
+                *superseded_at = None;
             }
             space.entries += 1;
             let kept = Some(at.main()).filter(|main| *main > self.compacted);
@@ -191,7 +194,9 @@ mod tests {
 
     /// The current size and the history of a prefix. The scan pauses after each `entries_max` entries.
     fn space_in_parts(store: &Store, prefix: &[u8], entries_max: u64) -> (Usage, u64) {
-        let (mut usage, mut history, mut entries) = (Usage::default(), 0, 0);
+        let mut usage = Usage::default();
+        let mut history = 0;
+        let mut entries = 0;
         let mut visit = |space: &super::KeySpace| {
             assert!(space.key.starts_with(prefix));
             usage = Usage { keys: usage.keys + space.usage.keys, bytes: usage.bytes + space.usage.bytes };
@@ -199,7 +204,8 @@ mod tests {
             entries += space.entries;
             true
         };
-        let (mut cursor, mut parts) = (SpaceCursor::new(prefix, b""), 1);
+        let mut cursor = SpaceCursor::new(prefix, b"");
+        let mut parts = 1;
         while store.reader().read().key_spaces(&mut cursor, entries_max, &mut visit).unwrap() {
             parts += 1;
         }
@@ -239,7 +245,8 @@ mod tests {
             let range = RangeOptions::prefix(prefix.clone());
             prop_assert_eq!(space(&store, &prefix), (store.reader().usage(&range.key, &range.range_end), added));
 
-            let (before, history) = (store.reader().live_bytes(), space(&store, b"").1);
+            let before = store.reader().live_bytes();
+            let history = space(&store, b"").1;
             let mut txn = store.write();
             let compaction = txn.compact(txn.revision()).unwrap();
             txn.commit().unwrap();

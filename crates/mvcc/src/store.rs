@@ -120,7 +120,9 @@ impl Store {
         self.current.store(Arc::clone(&next.shared));
         let old = std::mem::replace(&mut self.shared, next.shared);
         old.replaced.store(true, Ordering::Release);
-        (self.tree, self.state, self.counter) = (next.tree, next.state, next.counter);
+        self.tree = next.tree;
+        self.state = next.state;
+        self.counter = next.counter;
     }
 
     /// Returns a reader of the committed state.

@@ -119,7 +119,8 @@ impl RangeStream {
 
     /// Reads the next keys, at most `wanted`.
     fn take(&self, txn: &ReadTxn, wanted: usize) -> Result<Taken> {
-        let (span, looked_at) = (self.options.span(), wanted.saturating_add(1));
+        let span = self.options.span();
+        let looked_at = wanted.saturating_add(1);
         match txn.tree_at(self.options.revision) {
             Some(tree) => {
                 let ranks = range::ranks(&tree, span);
@@ -178,7 +179,8 @@ mod tests {
             let options = RangeOptions { limit, ..RangeOptions::new("", "\0") };
             store.reader().stream(options, 1 << 20).unwrap()
         };
-        let (mut stream, mut limited) = (open(0), open(15));
+        let mut stream = open(0);
+        let mut limited = open(15);
         let mut kvs = stream.next_chunk().unwrap().kvs;
         assert_eq!(limited.next_chunk().unwrap().kvs, kvs);
 

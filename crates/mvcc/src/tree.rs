@@ -120,7 +120,8 @@ impl Tree {
 
     /// Iterates over the keys that have a lease.
     pub(crate) fn leased(&self) -> impl Iterator<Item = Item<'_>> {
-        let (first, mut rest) = (self.descend(0, |_, _| {}).0, self.iter(0));
+        let first = self.descend(0, |_, _| {}).0;
+        let mut rest = self.iter(0);
         let leaves = std::iter::successors(Some(first), move |_| rest.next_leaf());
         leaves.filter(|leaf| leaf.may_have_leases).flat_map(Leaf::items).filter(Item::has_lease)
     }
@@ -165,7 +166,8 @@ impl Tree {
     }
 
     pub(crate) fn remove(&mut self, key: &[u8]) -> Option<KeyMeta> {
-        let (old, rank) = (self.get(key)?, self.rank(key));
+        let old = self.get(key)?;
+        let rank = self.rank(key);
         self.remove_ranks(rank..rank + 1);
         Some(old)
     }

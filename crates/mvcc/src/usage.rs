@@ -163,7 +163,8 @@ mod tests {
                 for _ in 0..depth {
                     end = end.and_then(|end| end_of_level(key, end, b"/"));
                 }
-                let (name, bytes) = (&key[..end.unwrap_or(key.len())], (key.len() + size) as u64);
+                let name = &key[..end.unwrap_or(key.len())];
+                let bytes = (key.len() + size) as u64;
                 total = Usage { keys: total.keys + 1, bytes: total.bytes + bytes };
                 match expected.last_mut().filter(|last| !last.is_key && last.prefix == name) {
                     Some(last) => {
@@ -181,7 +182,8 @@ mod tests {
             txn.commit().unwrap();
             let view = store.reader().read();
             prop_assert_eq!(view.usage(&range.key, &range.range_end), total);
-            let (mut found, mut from) = (Vec::new(), Bytes::new());
+            let mut found = Vec::new();
+            let mut from = Bytes::new();
             loop {
                 let mut children = view.children(&prefix, b"/", depth, &from);
                 found.extend(children.by_ref().take(page));

@@ -299,7 +299,8 @@ impl Shared {
         }
         let (cold, hot) = cache.shard_budgets();
         let is_list = live.is_some_and(|live| live.is_list);
-        let (mut added, allowed) = (0, if is_list { cache.ration.lock().bytes() } else { usize::MAX });
+        let mut added = 0;
+        let allowed = if is_list { cache.ration.lock().bytes() } else { usize::MAX };
         let gaps = found.iter_mut().filter(|message| message.is_none());
         for ((gap, loaded), revision) in gaps.zip(load(&missing)?).zip(missing) {
             if let (Some(message), Some(live)) = (&loaded, live.filter(|_| added < allowed)) {
@@ -513,7 +514,8 @@ mod tests {
             let backend = Arc::new(MemBackend::forgetful());
             put(&mut Store::open(backend.clone()).unwrap(), "aa");
             let mut store = Store::open_with_cache(backend, BUDGET).unwrap();
-            let (reader, is_done) = (store.reader(), Arc::new(Mutex::new(false)));
+            let reader = store.reader();
+            let is_done = Arc::new(Mutex::new(false));
             let check_if_last = move |reader: &crate::Reader| {
                 let is_last = std::mem::replace(&mut *is_done.lock(), true);
                 assert!(!is_last || reader.cache_stats().bytes == 0);

@@ -143,7 +143,8 @@ mod tests {
     #[test]
     fn reads_that_race_with_a_replacement_see_one_keyspace() {
         testing::races::check(|| {
-            let (mut store, mut next) = (new_store(), new_store());
+            let mut store = new_store();
+            let mut next = new_store();
             write(&mut next);
             let reader = store.reader();
             testing::races::spawn(move || {

@@ -92,8 +92,10 @@ struct Scratch {
 impl<'a> WriteTxn<'a> {
     pub(crate) fn new(store: &'a mut Store) -> Self {
         let base = store.shared.view.load_full();
-        let (tx, state) = (store.shared.backend.begin(), store.state);
-        let (edits, scratch) = (Vec::new(), Scratch::default());
+        let tx = store.shared.backend.begin();
+        let state = store.state;
+        let edits = Vec::new();
+        let scratch = Scratch::default();
         Self {
             bulk_deletes: Vec::new(),
             bytes_max: usize::MAX,
@@ -311,8 +313,11 @@ impl<'a> WriteTxn<'a> {
         self.store.shared.check_failed()?;
         check_size(kv.key.len(), kv.value.len())?;
         assert!((kv.mod_revision - 1, sub) >= (self.state.revision, self.open), "changes ascend");
-        (self.state.revision, self.open, self.has_gap) = (kv.mod_revision - 1, sub, true);
-        let (key, revision) = (kv.key.clone(), self.next_revision());
+        self.state.revision = kv.mod_revision - 1;
+        self.open = sub;
+        self.has_gap = true;
+        let key = kv.key.clone();
+        let revision = self.next_revision();
         let meta = (kv.version != 0).then(|| KeyMeta {
             create_revision: kv.create_revision,
             mod_revision: revision,
@@ -386,7 +391,9 @@ impl<'a> WriteTxn<'a> {
     /// The error of `work`.
     pub fn try_request<T, E>(&mut self, work: impl FnOnce(&mut Self) -> Result<T, E>) -> Result<T, E> {
         self.end_request();
-        let (edits, bulk_deletes, changes) = (self.edits.len(), self.bulk_deletes.len(), self.tx.len());
+        let edits = self.edits.len();
+        let bulk_deletes = self.bulk_deletes.len();
+        let changes = self.tx.len();
         let before = (self.state, self.put_bytes, self.stored);
         let outcome = work(self);
         self.end_request();

@@ -194,7 +194,9 @@ fn the_weight_of_a_range_includes_all_values_it_reads() {
     assert!(weight(|options| options.keys_only = true) < 1000);
     assert!(weight(|options| options.limit = 2) < 4000);
     fn sorted(options: &mut RangeOptions, target: Target) {
-        (options.target, options.order, options.limit) = (target, Order::Ascend, 1);
+        options.target = target;
+        options.order = Order::Ascend;
+        options.limit = 1;
     }
     assert!(weight(|options| sorted(options, Target::Create)) < 2000);
     assert!(
@@ -210,8 +212,10 @@ fn the_weight_of_a_range_includes_all_values_it_reads() {
 fn a_compaction_does_not_interrupt_a_list_but_refuses_the_next() {
     let (_, mut store) = open();
     put(&mut store, "a", "old");
-    let (view, all) = (store.reader().read(), RangeOptions::prefix(""));
-    let (expected, list) = (view.range(&all).unwrap().kvs, view.list(&all).unwrap());
+    let view = store.reader().read();
+    let all = RangeOptions::prefix("");
+    let expected = view.range(&all).unwrap().kvs;
+    let list = view.list(&all).unwrap();
     let revision = put(&mut store, "a", "new");
     let mut txn = store.write();
     let compaction = txn.compact(revision).unwrap();
@@ -230,7 +234,8 @@ fn later_pages_at_an_old_revision_do_not_scan_the_rest_of_the_range() {
     (0..100).for_each(|n| assert_eq!(put(&mut store, &format!("{n:02}"), ""), n + 2));
     let page = |first: i64, end: i64, revision: i64| {
         let mut options = RangeOptions::new(format!("{first:02}"), format!("{end:02}"));
-        (options.limit, options.revision) = (5, revision);
+        options.limit = 5;
+        options.revision = revision;
         let found = store.reader().range(&options).unwrap();
         assert_eq!((found.kvs.len(), found.count), (5, end.min(revision - 1) - first), "{options:?}");
     };

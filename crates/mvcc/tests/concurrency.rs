@@ -78,11 +78,16 @@ fn read(reader: &Reader, back: i64) -> Result<(), Error> {
 fn run(backend: Arc<dyn Backend>) {
     let mut store = Store::open(Arc::clone(&backend)).unwrap();
     write(&mut store);
-    let (done, refused, answered) = (AtomicBool::new(false), AtomicU64::new(0), AtomicU64::new(0));
+    let done = AtomicBool::new(false);
+    let refused = AtomicU64::new(0);
+    let answered = AtomicU64::new(0);
     let reader = store.reader();
     let (compactions, waiting) = std::sync::mpsc::channel::<etcd_rs_mvcc::Compaction>();
     std::thread::scope(|scope| {
-        let (done, refused, answered, reader) = (&done, &refused, &answered, &reader);
+        let done = &done;
+        let refused = &refused;
+        let answered = &answered;
+        let reader = &reader;
         for thread in 1..3 {
             scope.spawn(move || {
                 for back in (0..).map(|n| n * thread % 60) {
@@ -119,7 +124,8 @@ fn run(backend: Arc<dyn Backend>) {
     assert!(answered.load(Ordering::Relaxed) > 0, "{refused:?} were refused");
     check(&reader.range(&RangeOptions::new("key-", "key.")).unwrap(), REQUESTS + 2);
 
-    let (bytes, hash) = (reader.live_bytes(), reader.hash_kv(0).unwrap());
+    let bytes = reader.live_bytes();
+    let hash = reader.hash_kv(0).unwrap();
     drop((store, reader));
     let reopened = Store::open(backend).unwrap();
     assert!(reopened.interrupted_compaction().is_none());
@@ -130,7 +136,8 @@ fn run(backend: Arc<dyn Backend>) {
 /// Applies the same changes to two members. One of them falls behind and repeatedly installs the other's
 /// state while readers use it.
 fn run_replaced(open: impl Fn(&str) -> Arc<dyn Backend>, dir: &std::path::Path) {
-    let (source, mut backend) = (open("source"), open("behind"));
+    let source = open("source");
+    let mut backend = open("behind");
     let mut ahead = Store::open(Arc::clone(&source)).unwrap();
     let mut behind = Store::open(Arc::clone(&backend)).unwrap();
     write(&mut ahead);
@@ -138,7 +145,8 @@ fn run_replaced(open: impl Fn(&str) -> Arc<dyn Backend>, dir: &std::path::Path) 
     let done = AtomicBool::new(false);
     let reader = behind.reader();
     std::thread::scope(|scope| {
-        let (done, reader) = (&done, &reader);
+        let done = &done;
+        let reader = &reader;
         for thread in 1..3 {
             scope.spawn(move || {
                 let mut last = 0;

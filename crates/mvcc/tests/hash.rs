@@ -14,7 +14,8 @@ fn history() -> (Arc<MemBackend>, Store) {
         let mut txn = store.write();
         match (request.split_once('='), request.split_once(' ')) {
             (Some((key, value)), _) => {
-                let (key, value) = (key.to_owned().into(), value.to_owned().into());
+                let key = key.to_owned().into();
+                let value = value.to_owned().into();
                 txn.put(key, value, LeaseId::NONE).unwrap();
             }
             (None, Some((key, end))) => {

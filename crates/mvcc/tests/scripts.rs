@@ -128,8 +128,10 @@ impl Script {
             }
             "status" => {
                 let reader = self.store.reader();
-                let (revision, compacted) = (reader.revision(), reader.compact_revision());
-                let (keys, bytes) = (reader.keys(), reader.live_bytes());
+                let revision = reader.revision();
+                let compacted = reader.compact_revision();
+                let keys = reader.keys();
+                let bytes = reader.live_bytes();
                 return Ok(format!(
                     "revision {revision}, compacted {compacted}, {keys} keys, {bytes} live bytes\n"
                 ));
@@ -199,7 +201,8 @@ fn format_changes(history: &[Changes]) -> String {
         let previous = change.previous.map_or(String::new(), |previous| format!(", was {previous}"));
         match change.kind {
             ChangeKind::Put => {
-                let (created, version) = (change.create_revision, change.version);
+                let created = change.create_revision;
+                let version = change.version;
                 writeln!(out, "{main}: put {key}, created {created}, version {version}{previous}").unwrap();
             }
             ChangeKind::Delete => writeln!(out, "{main}: delete {key}{previous}").unwrap(),
@@ -209,7 +212,8 @@ fn format_changes(history: &[Changes]) -> String {
 }
 
 fn format_kv(kv: &KeyValue) -> String {
-    let (key, value) = (String::from_utf8_lossy(&kv.key), String::from_utf8_lossy(&kv.value));
+    let key = String::from_utf8_lossy(&kv.key);
+    let value = String::from_utf8_lossy(&kv.value);
     let lease = if kv.lease == 0 { String::new() } else { format!(", lease {}", kv.lease) };
     format!(
         "{key}={value} created {}, changed {}, version {}{lease}\n",

@@ -67,8 +67,8 @@ impl Calls {
         if self.is_logged {
             tracing::info!(method = path, "gRPC call");
         }
-        let (connection, memory) =
-            (Origin::of(&head.extensions).connection, ClientMemory::of(&head.extensions));
+        let connection = Origin::of(&head.extensions).connection;
+        let memory = ClientMemory::of(&head.extensions);
         let limit = self.upstream.send_bytes_max.max(REQUEST_BYTES_MAX);
         let mut requests = Messages::of_client(&head.headers, body, limit, memory.clone())?;
         let caller = Caller { connection, memory, headers: head.headers };
@@ -130,7 +130,9 @@ impl Calls {
         if self.namespace.is_empty() && self.upstream.recv_bytes_max >= RESPONSE_BYTES_MAX {
             return Ok(response);
         }
-        let (namespace, memory, path) = (self.namespace.clone(), caller.memory.clone(), path.to_owned());
+        let namespace = self.namespace.clone();
+        let memory = caller.memory.clone();
+        let path = path.to_owned();
         let responses = self.upstream.messages(caller, response).into_stream();
         Ok(respond(responses.map(move |response| translate(&namespace, &memory, &path, response?))))
     }
@@ -174,7 +176,8 @@ impl Calls {
         match response {
             Err(status) if lacked_memory(&status) => Ok(None),
             response => {
-                let (response, mut reservation) = (response?, caller.memory.reserve(0));
+                let response = response?;
+                let mut reservation = caller.memory.reserve(0);
                 let has_room = reservation.try_grow(response.len().min(COUNTED_MAX));
                 Ok(has_room.then(|| reservation.hold(response)))
             }
@@ -183,7 +186,8 @@ impl Calls {
 
     /// Reads a whole response, however fast the client reads. The result is not counted yet.
     fn read(&self, caller: Caller, request: Bytes) -> impl Future<Output = Result<Bytes, Status>> + use<> {
-        let (upstream, namespace) = (self.upstream.clone(), self.namespace.clone());
+        let upstream = self.upstream.clone();
+        let namespace = self.namespace.clone();
         async move {
             let lane = upstream.lane(&caller, Purpose::Shared).await?;
             let response = upstream.unary(&lane, &caller, RANGE, namespace.request(RANGE, request)?).await?;
@@ -271,7 +275,8 @@ mod tests {
     /// Regression: a shared response counted for the client that had asked first, until the last client had read it.
     #[tokio::test]
     async fn a_shared_response_counts_for_each_client_until_that_client_has_it() {
-        let (calls, request) = (proxy().await, Bytes::new());
+        let calls = proxy().await;
+        let request = Bytes::new();
         let [first, paused, full] = [1, 2, 3].map(|id| Caller {
             connection: ConnectionId::new(id),
             memory: ClientMemory::new(MemoryLimit::default()),

@@ -78,7 +78,8 @@ async fn serve(listener: TcpListener, members: Arc<Endpoints>) {
 /// Forwards a connection until both sides have closed it, or one is broken.
 async fn forward(mut client: TcpStream, members: Arc<Endpoints>) {
     let Some(mut member) = members.connect().await else { return };
-    let ((from_client, to_client), (from_member, to_member)) = (client.split(), member.split());
+    let (from_client, to_client) = client.split();
+    let (from_member, to_member) = member.split();
     if let Err(error) = tokio::try_join!(copy(from_client, to_member), copy(from_member, to_client)) {
         tracing::debug!(%error, "connection broke");
     }
@@ -282,7 +283,8 @@ mod tests {
 
     #[tokio::test]
     async fn members_are_used_in_turn_and_dead_ones_are_skipped() {
-        let (a, b) = (server(b"a").await, server(b"b").await);
+        let a = server(b"a").await;
+        let b = server(b"b").await;
         // The port is free again at once, and nothing listens on it.
         let dead = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap().to_string();
         let gateway = gateway(&[&a, &dead, &format!("http://{b}")], Duration::ZERO).await;

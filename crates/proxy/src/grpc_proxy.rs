@@ -53,10 +53,12 @@ impl GrpcProxy {
         tracing::info!(%address, "listening for gRPC proxy client requests");
         let http = Arc::new(connect(&options).await?);
         let mut listeners = JoinSet::from_iter([close_idle_lanes(http.clone())]);
-        let (memory, (running, stopping)) = (MemoryLimit::default(), watch::channel(false));
+        let memory = MemoryLimit::default();
+        let (running, stopping) = watch::channel(false);
         let metrics_address = match metrics_listener(&options).await? {
             Some((listener, address, is_secure)) => {
-                let (http, acceptor) = (http.clone(), acceptor.clone().filter(|_| is_secure));
+                let http = http.clone();
+                let acceptor = acceptor.clone().filter(|_| is_secure);
                 let answer = move |request: ::http::Request<_>| {
                     let http = http.clone();
                     async move { http.answer_plain(request.method(), request.uri()).await }
@@ -180,7 +182,8 @@ pub(crate) fn version(name: &str, default: Version) -> tls::Result<Version> {
 }
 
 fn connect_options(options: &GrpcProxyOptions, endpoints: Vec<String>) -> ConnectOptions {
-    let (members, tls) = (&options.cluster, &options.tls);
+    let members = &options.cluster;
+    let tls = &options.tls;
     let mut connect = ConnectOptions::new(endpoints)
         .connect_timeout(Duration::from_secs(5))
         .keepalive_timeout(members.dial_keepalive_timeout)

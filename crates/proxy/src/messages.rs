@@ -126,7 +126,8 @@ impl Messages {
         if length > self.limit {
             return Err(too_large(length, self.limit));
         }
-        let (mut message, mut reservation) = (Vec::new(), self.memory.reserve(0));
+        let mut message = Vec::new();
+        let mut reservation = self.memory.reserve(0);
         self.count(&mut reservation, OVERHEAD_BYTES)?;
         while message.len() < length {
             self.needs_data().await?;
@@ -213,7 +214,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn only_an_incomplete_request_times_out() {
-        let (request, memory) = (join([&b"abc"[..]]), ClientMemory::default());
+        let request = join([&b"abc"[..]]);
+        let memory = ClientMemory::default();
         for length in 1..request.len() {
             let failure = sent(request.slice(..length), 3, &memory).next().await.unwrap_err();
             assert_eq!(failure.message(), TIMEOUT.text());

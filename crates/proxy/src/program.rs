@@ -169,7 +169,8 @@ impl Command {
             Ok(()) => ExitCode::SUCCESS,
             Err(error) => {
                 // A blocked output must not keep the process alive, since it no longer reacts to SIGTERM.
-                let ((printed, done), text) = (std::sync::mpsc::channel::<()>(), error.to_string());
+                let (printed, done) = std::sync::mpsc::channel::<()>();
+                let text = error.to_string();
                 std::thread::spawn(move || {
                     eprintln!("{text}");
                     drop(printed);

@@ -125,7 +125,8 @@ mod tests {
     async fn the_window_counts_while_the_client_does_not_read() {
         // No call is made, so no connection is opened.
         let lane = Lanes::new(Client::connect(ConnectOptions::new(["127.0.0.1:0"])).await.unwrap()).common();
-        let (memory, begin) = (ClientMemory::default(), join([vec![0; 2 * STREAM_WINDOW]]).slice(..100));
+        let memory = ClientMemory::default();
+        let begin = join([vec![0; 2 * STREAM_WINDOW]]).slice(..100);
         let mut relays = Vec::new();
         for count in 1..20 {
             let mut relay = Relay::new(Body::new(Full::new(begin.clone())), lane.clone(), memory.clone());

@@ -38,7 +38,8 @@ impl Renewals {
         let identity = Identity::of(&caller.headers);
         let client = Arc::new((caller.shared(&identity), identity));
         let batches = requests.ready_chunks(BATCH_MAX).then(move |requests| {
-            let (renewals, client) = (self.clone(), client.clone());
+            let renewals = self.clone();
+            let client = client.clone();
             async move {
                 let mut responses = Vec::new();
                 let renewed = renewals.renew(&client.0, &client.1, requests, &mut responses).await;

@@ -120,7 +120,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_call_is_shared_while_it_is_on_its_way() {
-        let (member, shared) = (Member(Arc::default()), Shared::in_flight());
+        let member = Member(Arc::default());
+        let shared = Shared::in_flight();
         let (first, second) = tokio::join!(shared.get(1, member.call()), shared.get(1, member.call()));
         assert_eq!((first.0.unwrap(), second.0.unwrap()), ("0".into(), "0".into()));
         assert_eq!(shared.get(1, member.call()).await.0.unwrap(), "1");
@@ -130,7 +131,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn an_answer_is_kept_for_a_second() {
-        let (member, shared) = (Member(Arc::default()), Shared::cache());
+        let member = Member(Arc::default());
+        let shared = Shared::cache();
         for _ in 0..2 {
             assert_eq!(shared.get(1, member.call()).await.0.unwrap(), "0");
         }
@@ -140,7 +142,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_failure_is_not_kept_and_a_client_that_leaves_does_not_end_the_call() {
-        let (member, shared) = (Member(Arc::default()), Shared::cache());
+        let member = Member(Arc::default());
+        let shared = Shared::cache();
         let (failure, _) = shared.get(1, async { Err(Status::unavailable("x")) }).await;
         assert!(failure.is_err());
         let mut impatient = Box::pin(shared.get(1, member.call()));

@@ -136,7 +136,8 @@ impl Reader {
         if request.start_revision < 0 {
             return self.refuse(api::status::COMPACTED.text());
         }
-        let (next, wants_progress) = (request.start_revision, request.progress_notify);
+        let next = request.start_revision;
+        let wants_progress = request.progress_notify;
         self.hub.namespace.watch(&mut request);
         let topic = Arc::new(Topic::new(self.identity.clone(), request));
         self.client.watches().insert(watch_id, Some(topic.clone()));
@@ -151,7 +152,8 @@ impl Reader {
 
     /// The id of a watch for which the client has chosen none.
     fn free_id(&self) -> i64 {
-        let (watches, mut id) = (self.client.watches(), self.next_watch_id);
+        let watches = self.client.watches();
+        let mut id = self.next_watch_id;
         while watches.contains_key(&id) {
             id += 1;
         }

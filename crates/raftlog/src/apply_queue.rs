@@ -179,7 +179,8 @@ mod tests {
     fn a_command_that_races_with_the_close_is_run_or_dropped() {
         testing::races::check(|| {
             let queue = small_queue();
-            let (closing, asking) = (Arc::clone(&queue), Arc::clone(&queue));
+            let closing = Arc::clone(&queue);
+            let asking = Arc::clone(&queue);
             testing::races::spawn(move || {
                 closing.push([entry(0)]);
                 closing.close();
@@ -189,7 +190,8 @@ mod tests {
                 asking.push([Job::Command(Command::Applied { reply })]);
                 testing::races::block_on(response).is_ok()
             });
-            let (mut entries, mut commands) = (0, 0);
+            let mut entries = 0;
+            let mut commands = 0;
             while let Some(jobs) = testing::races::block_on(queue.take()) {
                 for job in jobs {
                     if let Job::Command(Command::Applied { reply }) = job {

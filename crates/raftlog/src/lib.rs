@@ -30,8 +30,11 @@
 //!
 //! #[tokio::main]
 //! async fn main() -> Result<(), Box<dyn std::error::Error>> {
-//!     let (cluster_id, dir) = (7, tempfile::tempdir()?);
-//!     let (mut voters, mut listeners, mut replicas) = (Vec::new(), Vec::new(), Vec::new());
+//!     let cluster_id = 7;
+//!     let dir = tempfile::tempdir()?;
+//!     let mut voters = Vec::new();
+//!     let mut listeners = Vec::new();
+//!     let mut replicas = Vec::new();
 //!     for id in 1..=3 {
 //!         let listener = TcpListener::bind("127.0.0.1:0").await?;
 //!         voters.push((id, format!("http://{}", listener.local_addr()?)));

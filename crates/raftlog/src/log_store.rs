@@ -252,7 +252,8 @@ impl LogStore {
 
     /// The index up to which a purge leaves at most `bytes` in files; `None` if they take no more.
     pub(crate) fn excess(&self, bytes: usize) -> Result<Option<u64>> {
-        let (mut tables, mut sum) = (self.shared.disk.tables()?, 0);
+        let mut tables = self.shared.disk.tables()?;
+        let mut sum = 0;
         tables.sort_unstable();
         Ok(tables.into_iter().rev().find_map(|(last, size)| {
             sum += size;
@@ -325,7 +326,8 @@ fn load(disk: &dyn Disk, cache_bytes: usize) -> Result<Log> {
         let vote = record::decode_vote(&vote);
         log.vote = Some(vote.map_err(|error| damaged(disk, format!("cannot decode the vote: {error}")))?);
     }
-    let (mut gap, checked_last) = (None, disk.checked_last()?);
+    let mut gap = None;
+    let checked_last = disk.checked_last()?;
     disk.read(log.start, u64::MAX, &mut |entry| {
         let index = entry.index;
         gap = log.push(entry).err().map(|expected| (expected, index));
@@ -356,7 +358,8 @@ impl SharedLog {
     async fn read(self: &Arc<Self>, from: u64, to: u64, limit: usize) -> Result<Vec<LogEntry>> {
         let (from, older) = {
             let log = self.log.lock();
-            let (from, to) = (from.max(log.start), to.min(log.end()));
+            let from = from.max(log.start);
+            let to = to.min(log.end());
             if from >= to {
                 return Ok(Vec::new());
             }
@@ -494,7 +497,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             "the vote goes back from {before:?} to {vote:?}"
         );
         shared.sole_voter.vote_changes(vote);
-        let (meta, value) = (Meta::Vote, record::encode_vote(vote));
+        let meta = Meta::Vote;
+        let value = record::encode_vote(vote);
         if vote.committed && before == Some(Vote { committed: false, ..*vote }) {
             // The candidate has won. Raft needs only term and candidate on disk, and both are there. No entry was
             // appended since, and this leader's entries are written after this record.
@@ -572,7 +576,9 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             log.flushed
         );
         log.purge(upto);
-        let (purged, end, last) = (log.purged, log.end(), log.last);
+        let purged = log.purged;
+        let end = log.end();
+        let last = log.last;
         drop(log);
         if last == purged {
             // The log is empty, for example because a snapshot replaced it. The next entry is appended after

@@ -179,7 +179,8 @@ struct Transfers {
 
 impl Default for Transfers {
     fn default() -> Self {
-        let (under_way, failures) = (AtomicU64::new(0), AtomicU64::new(0));
+        let under_way = AtomicU64::new(0);
+        let failures = AtomicU64::new(0);
         Self { under_way, failures, took: Durations::new(SNAPSHOTS) }
     }
 }

@@ -229,9 +229,12 @@ impl Peer {
         let responses = within(self.confirm_timeout, grpc.streaming(requests, path, codec)).await;
         let responses =
             responses.map_err(|status| self.links.heard(self.target, Purpose::Entries, status))?.into_inner();
-        let (durable, patience, sent) = (self.log.durable(), self.heartbeat, Arc::clone(&unanswered));
+        let durable = self.log.durable();
+        let patience = self.heartbeat;
+        let sent = Arc::clone(&unanswered);
         let responses = responses.then(move |response| {
-            let (durable, until) = (Arc::clone(&durable), sent.oldest().map(|sent| sent + patience));
+            let durable = Arc::clone(&durable);
+            let until = sent.oldest().map(|sent| sent + patience);
             after_own_sync(response, durable, until)
         });
         let responses = answers::while_connected(responses, link.known);
@@ -243,7 +246,8 @@ impl Peer {
         request: &VoteRequest<TypeConfig>,
         pre: bool,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let (message, asked) = (VoteMessage::request(request, pre), Instant::now());
+        let message = VoteMessage::request(request, pre);
+        let asked = Instant::now();
         let call = self.links.unary(self.target, Purpose::Control, wire::VOTE, message);
         // A vote waits for a disk. It counts however late it is, if its term has not ended.
         let timeout = if pre { self.election_timeout } else { self.confirm_timeout };
@@ -312,7 +316,9 @@ impl RaftNetworkV2<TypeConfig> for Peer {
                 return Err(RPCError::Network(NetworkError::from_string("further entries may follow")));
             }
             let responses = self.entries(input).await.map_err(|status| rpc_error(&status))?;
-            let (links, lag, member) = (Arc::clone(&self.links), Arc::clone(&self.lag), self.target);
+            let links = Arc::clone(&self.links);
+            let lag = Arc::clone(&self.lag);
+            let member = self.target;
             let responses = responses.flat_map(move |response| {
                 let answer = response.map(AppendResponse::into_raft);
                 if let Ok(Ok(Some(matching))) = &answer {
@@ -373,7 +379,8 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         let number = self.next_snapshot.fetch_add(1, Ordering::Relaxed);
         let dir = self.snapshot_dir.join(format!("to-{:x}-{number}", self.target));
         let dir = snapshot::Outgoing { host: self.log.host(), dir };
-        let (state, handler) = (&snapshot.snapshot, &*self.handler);
+        let state = &snapshot.snapshot;
+        let handler = &*self.handler;
         let sent = snapshot::send(&self.links, handler, &self.lag, self.target, vote, state, dir);
         let sent = snapshot::with_backoff(Box::pin(self.links.snapshots_sent.count(self.target, sent)));
         tokio::select! {

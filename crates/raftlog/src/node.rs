@@ -331,8 +331,8 @@ impl Node {
             return true;
         }
         let metrics = self.inner.raft.server_metrics().borrow_watched().clone();
-        let (membership, age) =
-            (metrics.membership_config.membership(), self.inner.transfer.election_timeout);
+        let membership = metrics.membership_config.membership();
+        let age = self.inner.transfer.election_timeout;
         metrics.state == ServerState::Leader
             && self.inner.confirmations.has_recent_quorum(metrics.vote, membership, age)
     }

@@ -27,7 +27,8 @@ impl Pauses {
     /// Notes that the process runs, and returns its last pause. A periodic task calls this, but another one may wake first.
     pub(crate) fn last(&self) -> Option<Range<Instant>> {
         let mut seen = self.seen.lock();
-        let (before, now) = (seen.0, Instant::now());
+        let before = seen.0;
+        let now = Instant::now();
         if now - before > self.gap_max {
             seen.1 = Some(before..now);
         }

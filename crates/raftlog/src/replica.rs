@@ -109,7 +109,8 @@ impl<M: Machine> Replica<M> {
         &self,
         command: C,
     ) -> impl Future<Output = Result<M::Output, ReplicaError>> + Send + use<M, C> {
-        let (command, ticket) = (command.as_ref(), self.parts.machine.outputs.register());
+        let command = command.as_ref();
+        let ticket = self.parts.machine.outputs.register();
         let passed = match M::command_version(command) {
             needed if needed > M::VERSION => {
                 Err(ReplicaError::NeedsVersion { needed, outdated: vec![self.status().id] })
@@ -119,7 +120,8 @@ impl<M: Machine> Replica<M> {
             }
         };
         // The proposal uses a timer of the member's runtime.
-        let (deadline, thread) = (deadline_after(self.parts.timeout), self.thread.clone());
+        let deadline = deadline_after(self.parts.timeout);
+        let thread = self.thread.clone();
         async move {
             // A caller that repeats a refused command must not starve the other tasks of its runtime.
             tokio::task::coop::consume_budget().await;
@@ -183,7 +185,8 @@ impl<M: Machine> Replica<M> {
     ///
     /// As [`read`](Self::read). Also fails if the file cannot be written.
     pub async fn backup(&self, path: impl Into<PathBuf>) -> Result<LogId, ReplicaError> {
-        let (path, machine) = (path.into(), Arc::clone(&self.parts.machine));
+        let path = path.into();
+        let machine = Arc::clone(&self.parts.machine);
         self.read(|_| ()).await?;
         let name = path.display().to_string();
         let written = Host::REAL
@@ -234,8 +237,9 @@ impl<M: Machine> Replica<M> {
 
     /// Runs on the member's runtime, because the request may open a connection that outlasts the caller's runtime.
     async fn change(&self, request: ChangeRequest) -> Result<(), ReplicaError> {
-        let (node, timeout, mut task) =
-            (Arc::clone(&self.parts.node), self.parts.change_timeout, JoinSet::new());
+        let node = Arc::clone(&self.parts.node);
+        let timeout = self.parts.change_timeout;
+        let mut task = JoinSet::new();
         task.spawn_on(async move { request.send(&node, timeout).await }, &self.parts.runtime);
         task.join_next().await.and_then(Result::ok).unwrap_or(Err(ReplicaError::Stopped))
     }

@@ -175,7 +175,8 @@ impl PeerService {
         B::Error: Into<Box<dyn std::error::Error + Send + Sync>> + Send,
         B::Data: Send,
     {
-        let (from, inner) = (parties.from, Arc::clone(&self.inner));
+        let from = parties.from;
+        let inner = Arc::clone(&self.inner);
         /// The handler for one type of call.
         macro_rules! handler {
             ($inner:ident, $request:ident: $kind:ty, $work:expr) => {
@@ -250,7 +251,8 @@ impl PeerService {
     /// Refuses calls from another cluster, for another member, that the application does not admit, from a removed
     /// member, from a process that is not at the URLs of its member, or if either member has lost its log.
     async fn admit(&self, head: &Parts) -> Result<Parties, Status> {
-        let (path, headers) = (head.uri.path(), &head.headers);
+        let path = head.uri.path();
+        let headers = &head.headers;
         let refuse = |text: String| Err(Status::failed_precondition(text));
         let Some(parties) = Parties::read(headers) else {
             return refuse("the request lacks the headers of a member".to_owned());
@@ -356,7 +358,9 @@ impl PeerHandler {
     ) -> Result<BoxStream<'static, Result<AppendResponse, Status>>, Status> {
         self.outwait_hanging_disk().await;
         let sender = Arc::new(Sender { leader: AtomicU64::new(0), failover: Arc::clone(&self.failover) });
-        let (seen, log, clock) = (Arc::clone(&sender), self.log.clone(), Arc::clone(&self.clock));
+        let seen = Arc::clone(&sender);
+        let log = self.log.clone();
+        let clock = Arc::clone(&self.clock);
         // An invalid request ends the stream. The leader then asks how far this log goes.
         let requests = requests.map(move |request| {
             let time = request.as_ref().map_or(0, |request| request.time);
@@ -374,7 +378,8 @@ impl PeerHandler {
         let responses =
             pipeline::append(self.log.host(), self.raft.clone(), requests.boxed(), self.received_bytes_max);
         let responses = responses.then(move |appended| {
-            let (handler, leader) = (Arc::clone(&self), sender.leader.load(Ordering::Relaxed));
+            let handler = Arc::clone(&self);
+            let leader = sender.leader.load(Ordering::Relaxed);
             async move {
                 let appended = appended.map_err(internal)?;
                 if !is_refused(&appended) {
@@ -392,7 +397,9 @@ impl PeerHandler {
         let request = request.into_raft()?;
         self.log.check_leader(&request).map_err(internal)?;
         let leader = request.vote.leader_id.voted_for;
-        let (vote, previous, is_empty) = (request.vote, request.prev_log_id, request.entries.is_empty());
+        let vote = request.vote;
+        let previous = request.prev_log_id;
+        let is_empty = request.entries.is_empty();
         let appended = tokio::select! {
             biased;
             appended = self.raft.append_entries(request) => appended.map_err(internal)?,
@@ -404,9 +411,11 @@ impl PeerHandler {
             self.reach.is_stuck.store(is_stuck, Ordering::Relaxed);
             self.drop_outdated_snapshot();
         }
-        let (beacon, cut_off) = (self.handler.beacon(), self.reach.has_lost(leader));
+        let beacon = self.handler.beacon();
+        let cut_off = self.reach.has_lost(leader);
         let write_millis = u64::try_from(self.log.pace().write_time().as_millis()).unwrap_or(u64::MAX);
-        let (priority, rests) = (self.handler.leader_priority(), self.reach.rests.load(Ordering::Relaxed));
+        let priority = self.handler.leader_priority();
+        let rests = self.reach.rests.load(Ordering::Relaxed);
         Ok(AppendResponse {
             beacon,
             cut_off,
@@ -465,7 +474,8 @@ impl PeerHandler {
     /// target only needs to hold that entry, because it syncs its vote after its entries and before it requests votes.
     async fn transfer(&self, message: TransferRequest) -> Result<TransferResponse, Status> {
         let vote = message.vote.ok_or_else(|| wire::malformed("vote"))?.into_vote();
-        let (last, mut metrics) = (message.last.map(LogIdRecord::into_raft), self.raft.data_metrics());
+        let last = message.last.map(LogIdRecord::into_raft);
+        let mut metrics = self.raft.data_metrics();
         let held = async { metrics.wait_until(|metrics| metrics.last_log >= last).await.is_ok() };
         if message.to == self.member
             && tokio::time::timeout(self.failover.election_timeout, held).await != Ok(true)
@@ -564,7 +574,8 @@ impl PeerHandler {
     async fn snapshot(&self, from: u64, pieces: Streaming<SnapshotPiece>) -> Result<SnapshotDone, Status> {
         let incoming = Arc::clone(&self.incoming).try_lock_owned();
         let incoming = incoming.map_err(|_| Status::aborted("another snapshot is being received"))?;
-        let (term, mut newest) = (incoming.term(), self.offered_term.subscribe());
+        let term = incoming.term();
+        let mut newest = self.offered_term.subscribe();
         let replaced = async move { drop(newest.wait_for(|newest| *newest > term).await) };
         let links = Arc::clone(&self.links);
         let count = move |piece: &SnapshotPiece| {
@@ -572,8 +583,8 @@ impl PeerHandler {
         };
         let pieces = pieces.inspect_ok(count).take_until(replaced).boxed();
         // The files are in use until this ends, even if the caller drops the call.
-        let (links, installing) =
-            (Arc::clone(&self.links), receive(self.raft.clone(), incoming, from, pieces));
+        let links = Arc::clone(&self.links);
+        let installing = receive(self.raft.clone(), incoming, from, pieces);
         let installed = tokio::spawn(async move { links.snapshots_received.count(from, installing).await });
         installed.await.map_err(internal)?
     }
@@ -587,7 +598,8 @@ async fn receive(
     pieces: BoxStream<'static, Result<SnapshotPiece, Status>>,
 ) -> Result<SnapshotDone, Status> {
     let offer = incoming.receive(from, pieces).await?;
-    let (vote, meta) = (offer.vote.ok_or_else(|| wire::malformed("vote"))?.into_vote(), offer.meta()?);
+    let vote = offer.vote.ok_or_else(|| wire::malformed("vote"))?.into_vote();
+    let meta = offer.meta()?;
     tracing::info!(from = %format!("{from:x}"), files = offer.files.len(), "received a snapshot; installing it");
     let vote = install(&raft, vote, meta, SnapshotData::received(incoming.dir().to_owned())).await?;
     let done = SnapshotDone { vote: Some(VoteRecord::new(&vote)) };

@@ -18,7 +18,8 @@ impl Ticks {
 
     /// The next multiple of `interval`.
     pub(crate) fn next(self, interval: Duration) -> Instant {
-        let (now, interval) = (Instant::now(), interval.max(Duration::from_millis(1)));
+        let now = Instant::now();
+        let interval = interval.max(Duration::from_millis(1));
         let past = (now - self.origin).as_nanos() % interval.as_nanos();
         now + interval.saturating_sub(Duration::from_nanos(u64::try_from(past).unwrap_or(0)))
     }

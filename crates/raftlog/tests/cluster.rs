@@ -124,8 +124,10 @@ impl Cluster {
 
     async fn open_with(&mut self, id: u64, edit: impl FnOnce(&mut Config)) {
         let dial = Dialer { from: id, cuts: self.cuts.clone(), listeners: Arc::clone(&self.listeners) };
-        let (bootstrap, snapshot_entries) = (self.bootstrap.clone(), self.snapshot_entries);
-        let (contacts, skips) = (bootstrap.clone(), self.skip_url_verification);
+        let bootstrap = self.bootstrap.clone();
+        let snapshot_entries = self.snapshot_entries;
+        let contacts = bootstrap.clone();
+        let skips = self.skip_url_verification;
         let site = self.at(id);
         let mut config = Config::new(id, 7, site.dir.path());
         config.heartbeat = HEARTBEAT;
@@ -139,7 +141,8 @@ impl Cluster {
         }
         edit(&mut config);
         if skips {
-            (config.skip_url_verification, config.contacts) = (true, contacts);
+            config.skip_url_verification = true;
+            config.contacts = contacts;
         }
         let node = Node::open(config, site.journal.clone()).await.unwrap();
         site.listener.serve(node.peer_service()).await;

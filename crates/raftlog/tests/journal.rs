@@ -120,8 +120,10 @@ impl Application for Journal {
         let mut state = self.0.lock().unwrap();
         state.entries.clear();
         while !file.is_empty() {
-            let (term, index) = (file.get_u64(), file.get_u64());
-            let (data, membership) = (file.get_u64(), file.get_u64());
+            let term = file.get_u64();
+            let index = file.get_u64();
+            let data = file.get_u64();
+            let membership = file.get_u64();
             let data = file.split_to(usize::try_from(data)?);
             let membership = file.split_to(usize::try_from(membership)?);
             let membership = (!membership.is_empty()).then_some(membership);

@@ -27,7 +27,8 @@ async fn propose(node: &Node, data: &[Bytes]) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn proposals_are_applied_in_order() {
-    let (dir, journal) = (TempDir::new().unwrap(), Journal::default());
+    let dir = TempDir::new().unwrap();
+    let journal = Journal::default();
     let node = open(dir.path(), &journal).await;
     leads(&node).await;
     let data = numbered(0..5000);
@@ -39,7 +40,8 @@ async fn proposals_are_applied_in_order() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_proposal_returns_its_position_once_it_is_applied() {
-    let (dir, journal) = (TempDir::new().unwrap(), Journal::default());
+    let dir = TempDir::new().unwrap();
+    let journal = Journal::default();
     let node = open(dir.path(), &journal).await;
     leads(&node).await;
     let mut last = node.propose(Bytes::from_static(b"a")).await.unwrap();
@@ -56,7 +58,8 @@ async fn a_proposal_returns_its_position_once_it_is_applied() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_read_index_includes_acknowledged_entries() {
-    let (dir, journal) = (TempDir::new().unwrap(), Journal::default());
+    let dir = TempDir::new().unwrap();
+    let journal = Journal::default();
     let node = open(dir.path(), &journal).await;
     for n in 0..100u32 {
         if n == 0 {
@@ -72,7 +75,8 @@ async fn a_read_index_includes_acknowledged_entries() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_read_before_the_election_waits_for_a_leader() {
-    let (dir, journal) = (TempDir::new().unwrap(), Journal::default());
+    let dir = TempDir::new().unwrap();
+    let journal = Journal::default();
     let node = open(dir.path(), &journal).await;
     leads(&node).await;
     let last = node.propose(Bytes::from_static(b"a")).await.unwrap();
@@ -86,7 +90,8 @@ async fn a_read_before_the_election_waits_for_a_leader() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn committed_entries_are_replayed_when_the_node_opens() {
-    let (dir, journal) = (TempDir::new().unwrap(), Journal::default());
+    let dir = TempDir::new().unwrap();
+    let journal = Journal::default();
     let data = numbered(0..3000);
     let node = open(dir.path(), &journal).await;
     leads(&node).await;
@@ -105,7 +110,8 @@ async fn committed_entries_are_replayed_when_the_node_opens() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_directory_can_be_reopened_at_once() {
-    let (dir, journal) = (TempDir::new().unwrap(), Journal::default());
+    let dir = TempDir::new().unwrap();
+    let journal = Journal::default();
     for round in 0..5u32 {
         let node = open(dir.path(), &journal).await;
         leads(&node).await;
@@ -117,7 +123,8 @@ async fn a_directory_can_be_reopened_at_once() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn dropping_the_last_handle_closes_the_node() {
-    let (dir, journal) = (TempDir::new().unwrap(), Journal::default());
+    let dir = TempDir::new().unwrap();
+    let journal = Journal::default();
     let node = open(dir.path(), &journal).await;
     leads(&node).await;
     node.propose(Bytes::from_static(b"a")).await.unwrap();
@@ -138,7 +145,8 @@ async fn dropping_the_last_handle_closes_the_node() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_directory_in_use_is_refused() {
-    let (dir, journal) = (TempDir::new().unwrap(), Journal::default());
+    let dir = TempDir::new().unwrap();
+    let journal = Journal::default();
     let node = open(dir.path(), &journal).await;
     let refused = Node::open(config(dir.path()), Journal::default()).await.unwrap_err();
     assert!(matches!(&refused, Error::Locked { path } if path == dir.path()), "{refused}");
@@ -147,7 +155,8 @@ async fn a_directory_in_use_is_refused() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_directory_of_another_member_or_cluster_is_refused() {
-    let (dir, journal) = (TempDir::new().unwrap(), Journal::default());
+    let dir = TempDir::new().unwrap();
+    let journal = Journal::default();
     open(dir.path(), &journal).await.shutdown().await.unwrap();
     for other in [Config { id: 2, ..config(dir.path()) }, Config { cluster_id: 8, ..config(dir.path()) }] {
         let refused = Node::open(other, Journal::default()).await.unwrap_err();
@@ -158,7 +167,8 @@ async fn the_directory_of_another_member_or_cluster_is_refused() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn after_a_shutdown_all_operations_fail() {
-    let (dir, journal) = (TempDir::new().unwrap(), Journal::default());
+    let dir = TempDir::new().unwrap();
+    let journal = Journal::default();
     let node = open(dir.path(), &journal).await;
     leads(&node).await;
     node.shutdown().await.unwrap();
@@ -171,7 +181,8 @@ async fn after_a_shutdown_all_operations_fail() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn proposals_in_flight_at_a_shutdown_are_applied_or_fail() {
-    let (dir, journal) = (TempDir::new().unwrap(), Journal::default());
+    let dir = TempDir::new().unwrap();
+    let journal = Journal::default();
     let node = open(dir.path(), &journal).await;
     leads(&node).await;
     let data = numbered(0..1000);
@@ -195,7 +206,8 @@ async fn proposals_in_flight_at_a_shutdown_are_applied_or_fail() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_application_error_stops_the_node() {
-    let (dir, journal) = (TempDir::new().unwrap(), Journal::default());
+    let dir = TempDir::new().unwrap();
+    let journal = Journal::default();
     let node = open(dir.path(), &journal).await;
     leads(&node).await;
     journal.fail_at("bad");
@@ -211,7 +223,8 @@ async fn an_application_error_stops_the_node() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_application_error_during_replay_fails_the_opening() {
-    let (dir, journal) = (TempDir::new().unwrap(), Journal::default());
+    let dir = TempDir::new().unwrap();
+    let journal = Journal::default();
     let node = open(dir.path(), &journal).await;
     leads(&node).await;
     node.propose(Bytes::from_static(b"bad")).await.unwrap();
@@ -225,7 +238,8 @@ async fn an_application_error_during_replay_fails_the_opening() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_panic_of_the_application_stops_the_node() {
-    let (dir, journal) = (TempDir::new().unwrap(), Journal::default());
+    let dir = TempDir::new().unwrap();
+    let journal = Journal::default();
     let node = open(dir.path(), &journal).await;
     leads(&node).await;
     let proposals = ["a", PANIC, "b"].map(|data| node.propose(data.into()));
@@ -237,7 +251,8 @@ async fn a_panic_of_the_application_stops_the_node() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_callback_of_a_submission_is_only_called_on_failure() {
-    let (dir, journal) = (TempDir::new().unwrap(), Journal::default());
+    let dir = TempDir::new().unwrap();
+    let journal = Journal::default();
     let node = open(dir.path(), &journal).await;
     leads(&node).await;
     let (sender, mut failure) = oneshot::channel::<ProposeError>();
@@ -254,7 +269,8 @@ async fn the_callback_of_a_submission_is_only_called_on_failure() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn proposals_beyond_the_limit_are_refused_until_others_are_applied() {
-    let (dir, journal) = (TempDir::new().unwrap(), Journal::default());
+    let dir = TempDir::new().unwrap();
+    let journal = Journal::default();
     let config = Config { pending_bytes_max: 100, ..config(dir.path()) };
     let node = Node::open(config, journal.clone()).await.unwrap();
     leads(&node).await;
@@ -268,7 +284,8 @@ async fn proposals_beyond_the_limit_are_refused_until_others_are_applied() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_log_is_purged_only_up_to_the_flushed_position() {
-    let (dir, journal) = (TempDir::new().unwrap(), Journal::default());
+    let dir = TempDir::new().unwrap();
+    let journal = Journal::default();
     let config = Config { snapshot_entries: 100, keep_entries: 20, ..config(dir.path()) };
     let node = Node::open(config.clone(), journal.clone()).await.unwrap();
     leads(&node).await;
@@ -277,7 +294,8 @@ async fn the_log_is_purged_only_up_to_the_flushed_position() {
         propose(&node, &numbered(round..round + 50)).await;
         round += 50;
     }
-    let (purged, flushed) = (node.status().purged.unwrap(), journal.flushed().last.unwrap());
+    let purged = node.status().purged.unwrap();
+    let flushed = journal.flushed().last.unwrap();
     assert!(purged.index + 20 <= flushed.index, "purged {purged}, flushed {flushed}");
     node.shutdown().await.unwrap();
 
@@ -291,7 +309,8 @@ async fn the_log_is_purged_only_up_to_the_flushed_position() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_size_of_entries_also_triggers_flushing_and_purging() {
-    let (dir, journal) = (TempDir::new().unwrap(), Journal::default());
+    let dir = TempDir::new().unwrap();
+    let journal = Journal::default();
     let config = Config { snapshot_bytes: 100_000, keep_entries: 5, ..config(dir.path()) };
     let node = Node::open(config, journal.clone()).await.unwrap();
     leads(&node).await;
@@ -314,9 +333,11 @@ async fn restarts_neither_prevent_nor_hasten_the_purge() {
     // openraft skips a purge of less than 1024 entries, which would hide an early snapshot.
     let period = 3000;
     for (snapshot_entries, snapshot_bytes) in [(period, u64::MAX), (1_000_000, period * ENTRY_BYTES)] {
-        let (dir, journal) = (TempDir::new().unwrap(), Journal::default());
+        let dir = TempDir::new().unwrap();
+        let journal = Journal::default();
         let config = Config { snapshot_entries, snapshot_bytes, keep_entries: KEPT, ..config(dir.path()) };
-        let (mut purges, mut last) = (vec![0], 0);
+        let mut purges = vec![0];
+        let mut last = 0;
         while purges.len() < 3 {
             let node = Node::open(config.clone(), journal.clone()).await.unwrap();
             leads(&node).await;
@@ -336,7 +357,8 @@ async fn restarts_neither_prevent_nor_hasten_the_purge() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_log_without_its_state_is_refused() {
-    let (dir, journal) = (TempDir::new().unwrap(), Journal::default());
+    let dir = TempDir::new().unwrap();
+    let journal = Journal::default();
     let config = Config { snapshot_entries: 100, keep_entries: 0, ..config(dir.path()) };
     let node = Node::open(config.clone(), journal.clone()).await.unwrap();
     leads(&node).await;
@@ -350,7 +372,8 @@ async fn a_log_without_its_state_is_refused() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_state_without_its_log_is_refused() {
-    let (dir, journal) = (TempDir::new().unwrap(), Journal::default());
+    let dir = TempDir::new().unwrap();
+    let journal = Journal::default();
     let node = open(dir.path(), &journal).await;
     leads(&node).await;
     propose(&node, &numbered(0..50)).await;
@@ -363,7 +386,8 @@ async fn a_state_without_its_log_is_refused() {
 /// With openraft, `initialize` elects a single member at once, and so does a restart.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_single_member_elects_itself_at_once() {
-    let (dir, journal) = (TempDir::new().unwrap(), Journal::default());
+    let dir = TempDir::new().unwrap();
+    let journal = Journal::default();
     let mut terms = Vec::new();
     for _ in 0..3 {
         // The election timeout is an hour here.
@@ -381,7 +405,8 @@ async fn a_single_member_elects_itself_at_once() {
 /// With openraft the first entry contains the initial membership, and each term begins with an empty entry.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_log_begins_with_the_membership_and_each_term_with_an_empty_entry() {
-    let (dir, journal) = (TempDir::new().unwrap(), Journal::default());
+    let dir = TempDir::new().unwrap();
+    let journal = Journal::default();
     for _ in 0..2 {
         let node = open(dir.path(), &journal).await;
         leads(&node).await;
@@ -402,7 +427,8 @@ async fn the_log_begins_with_the_membership_and_each_term_with_an_empty_entry() 
 /// With openraft an initial member without a quorum does not lead, and refuses proposals.
 #[tokio::test(flavor = "multi_thread")]
 async fn one_of_three_initial_members_does_not_lead() {
-    let (dir, journal) = (TempDir::new().unwrap(), Journal::default());
+    let dir = TempDir::new().unwrap();
+    let journal = Journal::default();
     let bootstrap = (1..=3).map(|id| (id, Member::default())).collect();
     let config = Config {
         bootstrap,
@@ -431,7 +457,8 @@ async fn a_cancelled_start_frees_its_directory() {
     for polls in 1..=4 {
         let dir = tempfile::tempdir().unwrap();
         let open = || Node::open(config(dir.path()), Journal::default());
-        let (mut start, mut left) = (Box::pin(open()), polls);
+        let mut start = Box::pin(open());
+        let mut left = polls;
         let cancelled = std::future::poll_fn(move |context| {
             left -= 1;
             let polled = start.as_mut().poll(context).map(drop);

@@ -283,7 +283,8 @@ mod tests {
         assert_eq!(lists.len(), ThreadBudget::of_process().lists);
         assert!(admission.reserve(OTHER, 20 * MIB).now_or_never().is_some());
 
-        let (mut pace, minute) = (ReadPace::new(admission.clone(), ONE), std::time::Duration::from_secs(60));
+        let mut pace = ReadPace::new(admission.clone(), ONE);
+        let minute = std::time::Duration::from_secs(60);
         tokio::time::sleep(minute).await;
         assert!(!pace.is_too_slow());
         let mut next = Box::pin(list(200));

@@ -109,15 +109,18 @@ impl Applier {
 
     /// Applies and publishes as many entries as make one batch. Returns their number.
     fn apply_some(&mut self, entries: &[Entry], began: Duration) -> Result<usize, ApplicationError> {
-        let (observer, before) = (MemberObserver::new(&self.member), self.member.reader.revision());
-        let (lease_now, token_now) = (|| self.member.lease_clock.now(), || self.member.clock.now());
+        let observer = MemberObserver::new(&self.member);
+        let before = self.member.reader.revision();
+        let lease_now = || self.member.lease_clock.now();
+        let token_now = || self.member.clock.now();
         let mut outcome = self.machine.apply_with_clocks(
             entries.iter().map(state_entry),
             &lease_now,
             &token_now,
             &observer,
         )?;
-        let (counters, ended) = (&self.member.counters, self.member.clock.now());
+        let counters = &self.member.counters;
+        let ended = self.member.clock.now();
         counters.times.commits.add(ended.saturating_sub(observer.commit_began.get()));
         counters.applied.add(&outcome.requests, ended.saturating_sub(began));
         let applied = outcome.entries;
@@ -164,7 +167,8 @@ impl Applier {
 
     fn count(&self, commit: &Commit) {
         let changes = commit.changes.iter().flat_map(|request| &request.changes);
-        let (mut puts, mut deletes) = (0, 0);
+        let mut puts = 0;
+        let mut deletes = 0;
         for change in changes {
             self.member.access_sampler.wrote(&change.key, change.kv.len());
             match change.kind {
@@ -240,7 +244,8 @@ impl Application for Applier {
 
     /// Flushing may take most of a second. Doing it here would delay responses for that time.
     fn begin_flush(&mut self) -> Option<Flushing> {
-        let (backend, applied) = (self.member.backend.get(), self.applied());
+        let backend = self.member.backend.get();
+        let applied = self.applied();
         Some(Box::new(move || {
             backend.flush()?;
             Ok(applied)

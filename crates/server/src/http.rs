@@ -175,7 +175,8 @@ async fn route<B>(server: &Arc<GrpcServer>, request: Request<B>) -> Response<Bod
 /// line, which may contain a password.
 fn variables(server: &GrpcServer) -> String {
     // The applied index is read first, so that it is not greater than the committed index.
-    let (applied, raft) = (server.member.applied.index(), server.node.status());
+    let applied = server.member.applied.index();
+    let raft = server.node.status();
     let state = if raft.is_leader { "StateLeader" } else { "StateFollower" };
     let variables = serde_json::json!({
         "file_descriptor_limit": file_limit(),

@@ -247,8 +247,11 @@ impl MemberState {
 
     /// The parts of the state that the watch hub's thread reads.
     pub(crate) fn watch_source(&self) -> watch_hub::HubSource<'_> {
-        let (watches, reader, leader) = (&self.watches, &self.reader, &self.signals.leader);
-        let (users, raft_term) = (&self.users, &self.applied.term);
+        let watches = &self.watches;
+        let reader = &self.reader;
+        let leader = &self.signals.leader;
+        let users = &self.users;
+        let raft_term = &self.applied.term;
         watch_hub::HubSource { watches, reader, users, leader, clock: self.clock, raft_term }
     }
 

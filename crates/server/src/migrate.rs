@@ -18,8 +18,11 @@ use crate::member::life;
 
 /// Converts the data directory of a starting member if etcd's `snapshot restore` has written it.
 pub(crate) async fn convert_restored(config: &Config) -> Result<()> {
-    let (dir, wal_dir, name) = (config.data_dir.clone(), config.wal_dir.clone(), config.name.clone());
-    let (runtime, incarnation) = (tokio::runtime::Handle::current(), life::random(host::Host::REAL));
+    let dir = config.data_dir.clone();
+    let wal_dir = config.wal_dir.clone();
+    let name = config.name.clone();
+    let runtime = tokio::runtime::Handle::current();
+    let incarnation = life::random(host::Host::REAL);
     let convert =
         move || runtime.block_on(datadir::convert_restored(&dir, wal_dir.as_deref(), &name, incarnation));
     Ok(host::Host::REAL

@@ -267,7 +267,8 @@ impl Proposals {
         }
         drop(waiting);
         for batch in leaving {
-            let (first_id, end_id) = (batch.first_id, batch.end_id);
+            let first_id = batch.first_id;
+            let end_id = batch.end_id;
             let sent = Sent { proposals: Arc::clone(self), entry: batch.entry(self.origin) };
             let submitted = match self.log.get() {
                 Some(log) => log.submit(sent),
@@ -404,7 +405,8 @@ mod tests {
         ];
         for (bytes, per_entry) in [(MIB, 1), (3 * MIB / 2, 1), (MIB / 2 - 20, 2)] {
             for end in ends {
-                let (log, proposals) = (Behind::default(), stalled());
+                let log = Behind::default();
+                let proposals = stalled();
                 proposals.connect_to(Box::new(log.clone()));
                 let entries = || log.entries.load(Ordering::Relaxed);
                 let large = marked(1, 1, bytes);
@@ -452,7 +454,8 @@ mod tests {
 
     #[test]
     fn a_full_queue_refuses_the_connection_with_the_most_bytes() {
-        let (proposals, large) = (stalled(), marked(1, 1, MIB));
+        let proposals = stalled();
+        let large = marked(1, 1, MIB);
         let is_refused = |response: &mut oneshot::Receiver<ApplyResult>| {
             response.try_recv().is_ok_and(|result| result.unwrap_err() == status::REQUEST_TOO_MANY_REQUESTS)
         };
@@ -466,7 +469,8 @@ mod tests {
 
     #[tokio::test]
     async fn requests_that_a_task_makes_together_share_an_entry() {
-        let (log, proposals) = (Behind::default(), proposals());
+        let log = Behind::default();
+        let proposals = proposals();
         proposals.runtime.get_or_init(Handle::current);
         proposals.connect_to(Box::new(log.clone()));
         for entries in 1..=2 {
@@ -479,7 +483,8 @@ mod tests {
 
     #[test]
     fn requests_are_rejected_while_over_five_thousand_entries_wait_to_be_applied() {
-        let (log, proposals) = (Behind::default(), proposals());
+        let log = Behind::default();
+        let proposals = proposals();
         proposals.connect_to(Box::new(log.clone()));
         proposals.waiting.lock().in_flight = IN_FLIGHT_MAX - 2;
         let put = Command::put(Bytes::new());
@@ -512,7 +517,8 @@ mod tests {
     /// Regression: the expiry of a thousand leases exceeded a small `--max-request-bytes`, so they never ended.
     #[test]
     fn limits_for_clients_do_not_refuse_the_members_own_commands() {
-        let (log, proposals) = (Behind::default(), proposals());
+        let log = Behind::default();
+        let proposals = proposals();
         proposals.connect_to(Box::new(log.clone()));
         let large = Command::put(vec![0; 2000].into());
         assert_eq!(proposals.enqueue(&large, None).unwrap_err(), status::REQUEST_TOO_LARGE);
@@ -537,7 +543,8 @@ mod tests {
 
     #[test]
     fn the_timeout_error_tells_whether_a_leader_may_have_got_the_request() {
-        let (log, proposals) = (Behind::default(), proposals());
+        let log = Behind::default();
+        let proposals = proposals();
         proposals.connect_to(Box::new(log.clone()));
         let put = Command::put(Bytes::new());
         let late = Duration::from_secs(3600);

@@ -269,7 +269,8 @@ impl GrpcServer {
                 response.map(GrpcResponse::One)
             }
             Handler::Pairs(handler) => {
-                let (request, in_parts) = (messages.only().await?, messages.is_grpc());
+                let request = messages.only().await?;
+                let in_parts = messages.is_grpc();
                 let operation = traced::operation(method.method, &request);
                 traced::within(operation, handler(self, &caller, request, in_parts)).await
             }
@@ -299,7 +300,8 @@ impl GrpcServer {
     ) -> Box<dyn Frames> {
         let last_words =
             if method == Method::HealthWatch { texts::HEALTH_STREAM_ENDED } else { texts::STOPPED };
-        let (mut stopping, leaderless) = (self.stopping.clone(), self.leaderless.clone());
+        let mut stopping = self.stopping.clone();
+        let leaderless = self.leaderless.clone();
         let cut_off = self.standby.cut_off();
         let stopped = async move {
             tokio::select! {

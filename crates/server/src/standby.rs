@@ -117,7 +117,8 @@ pub(crate) struct RoleChange {
 impl Standby {
     pub(crate) fn new(config: &Config, member: Arc<MemberState>, node: Node, dialer: SourceDialer) -> Self {
         let link = Link::new(dialer, member.clock, 2 * config.election_timeout);
-        let (request_timeout, tick) = (config.request_timeout(), config.election_timeout);
+        let request_timeout = config.request_timeout();
+        let tick = config.election_timeout;
         let (abandoned, breach, is_cut_off, old_users, gap_problem) = Default::default();
         Self {
             member,

@@ -76,8 +76,8 @@ pub(crate) struct Watches {
 
 impl Watches {
     pub(crate) fn new(host: Host, inbox_bytes: usize) -> Self {
-        let (hub_handle, shared_events) =
-            (Arc::new(HubHandle::new(host, inbox_bytes)), SharedEvents::default());
+        let hub_handle = Arc::new(HubHandle::new(host, inbox_bytes));
+        let shared_events = SharedEvents::default();
         Self {
             hub_handle,
             unsent: Arc::clone(&shared_events.memory),

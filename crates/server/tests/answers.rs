@@ -60,7 +60,8 @@ async fn many_concurrent_full_lists_complete_in_bounded_memory() {
     }
     let before = memory_peak();
 
-    let (mut lists, begun) = (Vec::new(), tokio::time::Instant::now());
+    let mut lists = Vec::new();
+    let begun = tokio::time::Instant::now();
     for _ in 0..CLIENTS {
         let client = Client::connect(&server).await;
         let (response, mut send) = client.open(post("/etcdserverpb.KV/Range")).await;

@@ -61,7 +61,8 @@ pub(crate) fn request(
     }
     state.standby.admit(&command)?;
     state.alarms.admit(&command)?;
-    let (username, revision) = (request.username, request.auth_revision);
+    let username = request.username;
+    let revision = request.auth_revision;
     let identity = (!username.is_empty()).then(|| Identity { username: username.into(), revision });
     let rules = state.users.rules();
     let permit = Permit::new(&rules, identity.as_ref(), &state.lessor);

@@ -144,7 +144,8 @@ impl Command {
 
     /// The encoded length of the `Request` with this command.
     pub fn request_len(&self, id: u64) -> usize {
-        let (field, body) = (self.field, self.body.len());
+        let field = self.field;
+        let body = self.body.len();
         let term = if self.term > 0 { key_len(4) + encoded_len_varint(self.term) } else { 0 };
         let identity = self.identity.as_ref().map_or(0, |identity| {
             let name = identity.username.len();

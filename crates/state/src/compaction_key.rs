@@ -57,7 +57,8 @@ mod tests {
 
     #[test]
     fn only_a_small_put_of_the_key_may_be_exempt() {
-        let (own, delete) = (Op::RequestPut(put()), Op::RequestDeleteRange(DeleteRangeRequest::default()));
+        let own = Op::RequestPut(put());
+        let delete = Op::RequestDeleteRange(DeleteRangeRequest::default());
         assert!(is_put(&put()) && is_txn(&txn(vec![own.clone()], vec![delete.clone()])));
         assert!(!is_txn(&txn(vec![delete], Vec::new())));
         for other in [

@@ -104,7 +104,8 @@ mod tests {
 
     /// Copies the keys and the quotas as the restore of a snapshot does.
     fn restored(backend: &MemBackend) -> Arc<MemBackend> {
-        let (view, copy) = (backend.read().unwrap(), Arc::new(MemBackend::new()));
+        let view = backend.read().unwrap();
+        let copy = Arc::new(MemBackend::new());
         let mut export = Export::new(&*view).unwrap();
         let mut import = Import::new(&*copy, export.scheduled, export.finished);
         while let Some((key, value)) = export.next_record().unwrap() {
@@ -129,7 +130,8 @@ mod tests {
             batches in vec((vec(command(), 1..6), 0..4_usize, 0..4_u8), 0..20),
         ) {
             let mut backend = Arc::new(MemBackend::new());
-            let (mut steady, mut other) = (open(1, &Arc::default()), open(2, &backend));
+            let mut steady = open(1, &Arc::default());
+            let mut other = open(2, &backend);
             for (commands, deleted, event) in batches {
                 commands.chunks(1).for_each(|command| apply(&mut steady, command));
                 apply(&mut other, &commands);
@@ -142,9 +144,11 @@ mod tests {
                 if event <= 1 {
                     other = open(2, &backend);
                 }
-                let (steady, other) = (steady.state(), other.state());
+                let steady = steady.state();
+                let other = other.state();
                 prop_assert_eq!(steady.reader.revision(), other.reader.revision());
-                let (expected, found) = (steady.prefix_quotas.read(), other.prefix_quotas.read());
+                let expected = steady.prefix_quotas.read();
+                let found = other.prefix_quotas.read();
                 for prefix in [&b""[..], b"a", b"\0"] {
                     prop_assert_eq!(found.history(prefix), expected.history(prefix));
                 }

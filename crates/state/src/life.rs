@@ -169,7 +169,10 @@ impl Life {
 
     /// Stores that a member has forced a new cluster.
     pub(crate) fn force(&self, tx: &mut WriteTx, member: u64, mark: u64) {
-        self.change(tx, |record| (record.forced_member, record.forced_mark) = (member, mark));
+        self.change(tx, |record| {
+            record.forced_member = member;
+            record.forced_mark = mark;
+        });
     }
 
     /// Whether the state is restored, and must serve no client before its [raise](crate::raise).
@@ -260,7 +263,8 @@ impl Life {
     /// tell: one is empty, or a new cluster was forced between them, perhaps from old data.
     #[must_use]
     pub fn is_same(one: &[u8], other: &[u8]) -> Option<bool> {
-        let (one, other) = (LifeRecord::decode(one).ok()?, LifeRecord::decode(other).ok()?);
+        let one = LifeRecord::decode(one).ok()?;
+        let other = LifeRecord::decode(other).ok()?;
         let agreements: Vec<_> = one
             .incarnations
             .iter()

@@ -154,7 +154,8 @@ impl StateMachine {
 
     /// Changes [`Options::key_bytes_max`] and [`Options::batch_bytes_max`].
     pub fn limit_memory(&mut self, key_bytes_max: usize, batch_bytes_max: usize) {
-        (self.key_bytes_max, self.batch_bytes_max) = (key_bytes_max, batch_bytes_max);
+        self.key_bytes_max = key_bytes_max;
+        self.batch_bytes_max = batch_bytes_max;
     }
 
     /// Replaces all tables with those in `backend`, at startup and after a snapshot. Later batches are written to
@@ -163,7 +164,8 @@ impl StateMachine {
     /// # Errors
     /// As [`open`](Self::open). Some tables may be replaced already.
     pub fn load(&mut self, backend: Arc<dyn Backend>, observer: &dyn Observer) -> Result<(), Fatal> {
-        let (state, tables) = (&self.state, &*backend);
+        let state = &self.state;
+        let tables = &*backend;
         self.meta = AppliedMeta::open(tables)?;
         let room = self.key_bytes_max.saturating_sub(state.key_memory_bytes());
         let next = Store::open_within(Arc::clone(&backend), state.reader.cache_stats().bytes_max, room)?;
@@ -239,7 +241,8 @@ impl StateMachine {
                 causes.begin_entry(&entry.data);
             }
             for request in batch.requests {
-                let (id, op) = (request.id, request.command.as_ref().and_then(request_counts::op));
+                let id = request.id;
+                let op = request.command.as_ref().and_then(request_counts::op);
                 let awaited = || is_own && observer.is_awaited(id);
                 let before = (txn.revision(), txn.compact_revision());
                 if let Some(causes) = &mut causes {
@@ -278,7 +281,8 @@ impl StateMachine {
         observer.notify(Event::CommitStarted);
         outcome.bulk_deleted = txn.bulk_deleted();
         if let Some(causes) = causes {
-            (outcome.causes, outcome.bulk_deletes) = (causes.finish(), txn.bulk_deletes().to_vec());
+            outcome.causes = causes.finish();
+            outcome.bulk_deletes = txn.bulk_deletes().to_vec();
         }
         outcome.commit = txn.commit()?;
         outcome.hashes = self.meta.take_passed();

@@ -251,7 +251,8 @@ pub(crate) fn set(
     quota: PrefixQuota,
     history_bytes: u64,
 ) -> Result<Output, Fatal> {
-    let (prefix, key) = (quota.prefix.clone(), [RECORD, &quota.prefix].concat());
+    let prefix = quota.prefix.clone();
+    let key = [RECORD, &quota.prefix].concat();
     // The count may take long, so it runs without the lock.
     let is_new = history_bytes > 0 && state.prefix_quotas.read().history(&prefix).is_none();
     let counted = is_new.then(|| HistoryLimit::count(txn, &prefix, history_bytes)).transpose()?;

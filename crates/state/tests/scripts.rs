@@ -148,7 +148,8 @@ impl Script {
     }
 
     fn show(&self, table: &str) {
-        let (state, meta) = (self.machine.state(), self.machine.meta());
+        let state = self.machine.state();
+        let meta = self.machine.meta();
         let content = match table {
             "keys" => pairs(&state.reader.range(&RangeOptions::prefix(Bytes::new())).expect("a range").kvs),
             "leases" => list(state.lessor.leases().into_iter().map(|id| {
@@ -160,7 +161,8 @@ impl Script {
                 let members = &state.members;
                 let name =
                     |member: pb::Member| format!("{}{}", member.id, if member.is_learner { "?" } else { "" });
-                let (ids, removed) = (list(members.list().into_iter().map(name)), members.removed());
+                let ids = list(members.list().into_iter().map(name));
+                let removed = members.removed();
                 format!("{ids} removed={removed:?} role={:?} version={:?}", members.role(), members.version())
             }
             "users" => {
@@ -233,7 +235,8 @@ impl<'a> Words<'a> {
     }
 
     fn delete(&self) -> pb::DeleteRangeRequest {
-        let (key, range_end) = (self.string(1).into(), self.option::<String>("end").into());
+        let key = self.string(1).into();
+        let range_end = self.option::<String>("end").into();
         pb::DeleteRangeRequest { key, range_end, prev_kv: self.option::<u8>("prev") == 1 }
     }
 
@@ -293,7 +296,8 @@ fn command(text: &str, state: &ReplicatedState) -> Command {
         }
         "version" => Command::cluster_version_set(&internal::ClusterVersionSet { version: words.string(1) }),
         "quota" => {
-            let (bytes, keys) = (words.option("bytes"), words.option("keys"));
+            let bytes = words.option("bytes");
+            let keys = words.option("keys");
             let quota = internal::PrefixQuota { prefix: words.string(1).into(), bytes, keys };
             match words.option("history") {
                 0 => Command::prefix_quota_set(&quota),
@@ -305,7 +309,8 @@ fn command(text: &str, state: &ReplicatedState) -> Command {
         _ => Command::auth_change(words.auth_change()),
     };
     // The user has the auth revision from before the line, as if its requests had been checked on arrival.
-    let (username, revision) = (words.option::<String>("by"), state.users.rules().revision());
+    let username = words.option::<String>("by");
+    let revision = state.users.rules().revision();
     let identity = (!username.is_empty()).then(|| Identity { username: username.into(), revision });
     command.by(identity).in_term(words.option("term"))
 }
@@ -319,7 +324,8 @@ fn txn(text: &str) -> pb::TxnRequest {
             "put" => Request::RequestPut(words.put()),
             "delete" => Request::RequestDeleteRange(words.delete()),
             _ => {
-                let (key, revision) = (words.string(1).into(), words.option("rev"));
+                let key = words.string(1).into();
+                let revision = words.option("rev");
                 Request::RequestRange(pb::RangeRequest { key, revision, ..Default::default() })
             }
         };

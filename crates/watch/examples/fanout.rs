@@ -116,7 +116,8 @@ fn live(
 ) {
     let mut bench = Bench::new(watchers, streams, usize::MAX, request);
     let commits = 5_000_000 / (watchers * puts);
-    let (mut time, mut bytes) = (Duration::ZERO, 0);
+    let mut time = Duration::ZERO;
+    let mut bytes = 0;
     for round in 0..commits + 2 {
         let commit = bench.commit(puts, one_revision);
         let start = Instant::now();
@@ -145,7 +146,9 @@ fn history(name: &str, watchers: usize, streams: usize, room: usize, request: &W
     for watcher in 0..watchers {
         bench.hub.create(ids[watcher % streams], &request);
     }
-    let (start, mut bytes, mut most) = (Instant::now(), 0, 0);
+    let start = Instant::now();
+    let mut bytes = 0;
+    let mut most = 0;
     while bench.hub.stats().unsynced > 0 {
         let _more = bench.hub.sync(4).expect("history in memory can be read");
         let lying = bench.drain();

@@ -113,7 +113,8 @@ impl<'a> Batch<'a> {
         bytes_max: usize,
         previous: (&Reader, &PreviousValues),
     ) -> Option<(i64, Need)> {
-        let (mut bytes, mut start) = (0, 0);
+        let mut bytes = 0;
+        let mut start = 0;
         if self.with_prev.capacity() == 0 && !previous.1.is_empty() {
             // A buffer that doubles would copy each event once more.
             let values = previous.1.values().flatten().map(|value| value.len() + 16);
@@ -197,7 +198,8 @@ impl<'a> Batch<'a> {
         reader: &Reader,
         is_wanted: impl Fn() -> bool,
     ) -> mvcc::Result<PreviousValues> {
-        let (mut values, mut cold) = (PreviousValues::new(), Vec::new());
+        let mut values = PreviousValues::new();
+        let mut cold = Vec::new();
         for event in events {
             let Some(previous) = self.previous(event, reader) else { continue };
             match reader.cached_record(previous) {

@@ -151,7 +151,8 @@ impl Hub {
         let Some(first) = self.recent.first() else { return };
         let watchers = self.queues.take_served_by(&(first..=self.revision));
         let Some((from, _)) = watchers.first() else { return };
-        let (mut recent, values) = (std::mem::take(&mut self.recent), PreviousValues::new());
+        let mut recent = std::mem::take(&mut self.recent);
+        let values = PreviousValues::new();
         // Unlike in a chunk from the store, the previous values have not been counted.
         let chunk = Chunk::new(recent.since(*from), &values, self.revision, self.options.history_bytes);
         self.serve(chunk, watchers);
@@ -169,7 +170,8 @@ impl Hub {
             .into_iter()
             .find_map(|need| Some((need, self.queues.start(need, running_max, revisions, shares)?)))?;
         let (from, first) = watchers[0];
-        let (id, is_scan) = (self.next_read, history.is_none());
+        let id = self.next_read;
+        let is_scan = history.is_none();
         let scan = match history {
             None if need.is_replay => self.queues.scans.share(from, revisions, self.revision),
             history => Scan::new(from, self.revision, history),
@@ -270,7 +272,8 @@ impl Hub {
         let reading: usize = self.reads.values().map(|read| read.watchers.len()).sum();
         chunk.crowd = reading + self.queues[Need { is_replay: true, ..Need::VALUES }].len();
         for (next, at) in watchers {
-            let (stream, has_kept_up) = (self.watcher(at).stream, self.watcher(at).has_kept_up);
+            let stream = self.watcher(at).stream;
+            let has_kept_up = self.watcher(at).has_kept_up;
             // Like a synced watcher, one that has kept up needs room only for an event.
             if has_kept_up || Stream::at(&mut self.streams, stream).outbox.has_room() {
                 self.send_history(at, next, &mut chunk);
@@ -282,8 +285,10 @@ impl Hub {
 
     /// Sends one watcher its events from a chunk of history in one response, as far as possible, and sets its next state.
     fn send_history(&mut self, at: usize, next: i64, chunk: &mut Chunk<'_>) {
-        let (watcher, batch) = (self.watcher(at), &mut chunk.batch);
-        let (variant, stream) = (watcher.variant, watcher.stream);
+        let watcher = self.watcher(at);
+        let batch = &mut chunk.batch;
+        let variant = watcher.variant;
+        let stream = watcher.stream;
         let open = self.stream(StreamId(stream)).expect("a watcher's stream is open");
         let mut events = batch.select(&chunk.by_key, (&watcher.span, variant), next);
         let values = if variant.wants_prev_kv() { batch.count_previous(&events, &self.reader) } else { 0 };
@@ -348,8 +353,10 @@ impl Hub {
         let stream = self.watcher(at).stream;
         Stream::at(&mut self.streams, stream).touch(stream, &mut self.touched);
         self.delivered += events as u64;
-        let (revision, watcher) = (self.revision, self.watcher_mut(at));
-        (watcher.active, watcher.last_sent) = (true, revision);
+        let revision = self.revision;
+        let watcher = self.watcher_mut(at);
+        watcher.active = true;
+        watcher.last_sent = revision;
     }
 
     /// Sets the state of a watcher that has its events up to `last`, and is likely to have this need next.
@@ -398,7 +405,8 @@ impl Hub {
     /// Suspends a watcher until its stream has room.
     pub(crate) fn wait_for_room(&mut self, at: usize, next: i64) {
         let watcher = self.watcher_mut(at);
-        (watcher.state, watcher.has_kept_up) = (State::Waiting { next }, false);
+        watcher.state = State::Waiting { next };
+        watcher.has_kept_up = false;
         let stream = watcher.stream;
         Stream::at(&mut self.streams, stream).waiting.insert((next, at));
         self.waiting_streams.insert(stream);

@@ -37,6 +37,7 @@ impl Density {
 
 /// Whether two dense watchers have keys in common, and neither has more than twice the previous values of the other.
 pub(crate) fn are_alike(one: &Watcher, other: &Watcher) -> bool {
-    let (mine, theirs) = (one.quiet_events, other.quiet_events);
+    let mine = one.quiet_events;
+    let theirs = other.quiet_events;
     one.span == other.span || (one.span.overlaps(&other.span) && mine.max(theirs) <= 2 * mine.min(theirs))
 }

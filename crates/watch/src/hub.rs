@@ -397,8 +397,9 @@ impl Hub {
             last_sent: watcher.last_sent,
         };
         let (group, at) = self.groups.join(&watcher.span, watcher.stream, member);
-        (watcher.state, watcher.has_kept_up, watcher.is_replaying) =
-            (State::Synced { group, at }, true, false);
+        watcher.state = State::Synced { group, at };
+        watcher.has_kept_up = true;
+        watcher.is_replaying = false;
     }
 
     /// Removes a watcher from its group; the caller sets its new state.
@@ -412,7 +413,8 @@ impl Hub {
             self.watcher_mut(moved).state = State::Synced { group, at };
         }
         let left = self.watcher_mut(watcher);
-        (left.active, left.last_sent) = (member.active, member.last_sent);
+        left.active = member.active;
+        left.last_sent = member.last_sent;
         member
     }
 

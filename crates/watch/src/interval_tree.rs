@@ -158,7 +158,8 @@ impl<V: Copy> IntervalTree<V> {
     fn remove_below(&mut self, link: Link, start: &[u8], end: &End) -> (Link, Link) {
         let Some(at) = link else { return (None, None) };
         let node = self.node(at);
-        let (left, right) = (node.left, node.right);
+        let left = node.left;
+        let right = node.right;
         let removed = match order(start, end, node) {
             Ordering::Less => {
                 let (left, removed) = self.remove_below(left, start, end);
@@ -194,7 +195,8 @@ impl<V: Copy> IntervalTree<V> {
 
     /// Updates a node whose children are correct, and rotates if one side is too high.
     fn balance(&mut self, at: usize) -> usize {
-        let (left, right) = (self.node(at).left, self.node(at).right);
+        let left = self.node(at).left;
+        let right = self.node(at).right;
         if let Some(left) = left
             && self.height(Some(left)) > self.height(right) + 1
         {
@@ -288,7 +290,8 @@ mod tests {
         fn check_invariants(&self, link: Link) -> usize {
             let Some(at) = link else { return 0 };
             let node = self.node(at);
-            let (left, right) = (self.height(node.left), self.height(node.right));
+            let left = self.height(node.left);
+            let right = self.height(node.right);
             assert!(left.abs_diff(right) <= 1 && node.height == 1 + left.max(right));
             let mut farthest = &node.end;
             for child in [node.left, node.right].into_iter().flatten() {

@@ -47,7 +47,8 @@ pub(crate) fn read(read: Read) -> mvcc::Result<Found> {
 
 /// Adds the events of one part. Beyond the limit, the audience with the most bytes loses its events.
 fn collect(read: &Read, batch: &mut Batch<'_>, all: &mut [LargeEvents]) -> mvcc::Result<()> {
-    let (by_key, mut values) = (batch.by_key(), PreviousValues::new());
+    let by_key = batch.by_key();
+    let mut values = PreviousValues::new();
     if read.ticket.need.is_cold {
         let audiences = read.audiences.iter().zip(&*all).filter(|(_, events)| events.lack.is_none());
         values = read.previous_values(batch, &by_key, audiences.map(|(audience, _)| audience))?;

@@ -137,8 +137,11 @@ impl Hub {
 
     /// Delivers revisions with one response per watcher. `matches` has pairs of a group and an event, sorted.
     fn deliver(&mut self, run: &[Changes], matches: &[(usize, usize)], source: Source) -> Result<()> {
-        let (first, last) = (run[0].main, run[run.len() - 1].main);
-        let (mut batch, header, mut behind) = (Batch::new(run), self.header(last), Vec::new());
+        let first = run[0].main;
+        let last = run[run.len() - 1].main;
+        let mut batch = Batch::new(run);
+        let header = self.header(last);
+        let mut behind = Vec::new();
         for events in matches.chunk_by(|a, b| a.0 == b.0) {
             let group = self.groups.get_mut(events[0].0);
             let is_cold = load_previous(&mut batch, group, events, &self.reader, source)?;
@@ -146,7 +149,9 @@ impl Hub {
             for variant in group.wanted().filter(|variant| !is_cold[variant.index()]) {
                 bodies[variant.index()] = batch.body(events, variant);
             }
-            let (batch, header, fragment_bytes) = (&batch, &header[..], self.options.fragment_bytes);
+            let batch = &batch;
+            let header = &header[..];
+            let fragment_bytes = self.options.fragment_bytes;
             let delivery =
                 Delivery { batch, events, header, revision: first, last, fragment_bytes, bodies, is_cold };
             for (at, members) in &mut group.streams {
@@ -242,7 +247,9 @@ impl Delivery<'_> {
     /// Delivers to the members of one stream, and adds those that must wait to `behind`. Returns the number of
     /// events sent.
     fn push(&self, stream: &Stream, members: &mut [Member], behind: &mut Vec<(usize, Obstacle)>) -> u64 {
-        let (outbox, is_held, mut delivered) = (&*stream.outbox, stream.holds(self.revision), 0);
+        let outbox = &*stream.outbox;
+        let is_held = stream.holds(self.revision);
+        let mut delivered = 0;
         for member in members.iter_mut().filter(|member| member.from <= self.revision) {
             let Some(body) = &self.bodies[member.variant.index()] else {
                 behind.extend(
@@ -261,7 +268,8 @@ impl Delivery<'_> {
                 outbox.offer(&[prefix[0], prefix[1], &body.bytes])
             };
             if has_room {
-                (member.active, member.last_sent) = (true, self.last);
+                member.active = true;
+                member.last_sent = self.last;
                 delivered += body.events as u64;
             } else {
                 behind.push((member.watcher, Obstacle::NoRoom));

@@ -253,7 +253,8 @@ fn a_client_that_does_not_read_is_sent_no_events() {
 #[test]
 fn the_size_limit_of_history_responses_includes_previous_values() {
     let mut world = World::with(Options { history_bytes: 1000, ..Options::new(IDENTITY) });
-    let (keys, value) = (["a", "b", "c", "d"], "x".repeat(1000));
+    let keys = ["a", "b", "c", "d"];
+    let value = "x".repeat(1000);
     keys.iter().for_each(|key| world.put(key, &value));
     keys.iter().for_each(|key| world.delete(key));
     let inbox = Inbox::endless();

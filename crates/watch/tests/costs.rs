@@ -39,7 +39,8 @@ fn key(number: usize, watchers: usize) -> String {
 }
 
 fn watch(world: &mut World, number: usize, start_revision: i64, prev_kv: bool) -> Arc<Inbox> {
-    let (inbox, range_end) = (Inbox::endless(), format!("{number:04}0").into());
+    let inbox = Inbox::endless();
+    let range_end = format!("{number:04}0").into();
     let stream = world.hub.open(inbox.clone());
     let prefix = request(&format!("{number:04}/"));
     world.hub.create(stream, &WatchCreateRequest { range_end, start_revision, prev_kv, ..prefix });
@@ -60,7 +61,9 @@ fn scans(shape: Shape) -> usize {
     let Shape { watchers, start, prev_kv, gap, running_max } = shape;
     let mut world = World::cold(Options { history_revisions: CHUNK, ..Options::new(IDENTITY) }, 1);
     world.write(|txn| (0..EVENTS).for_each(|number| put(txn, &key(number, watchers), "old")));
-    let (mut inboxes, mut revisions, mut running) = (Vec::new(), Vec::new(), VecDeque::new());
+    let mut inboxes = Vec::new();
+    let mut revisions = Vec::new();
+    let mut running = VecDeque::new();
     if start == Start::Live {
         inboxes.extend((0..watchers).map(|number| watch(&mut world, number, 0, prev_kv)));
     }
@@ -132,8 +135,10 @@ fn a_long_replay_does_not_keep_a_shorter_one_waiting() {
     for (prev_kv, running_max) in [(false, 1), (false, 2), (true, 1), (true, 2)] {
         let mut world = World::cold(Options { history_revisions: 2, ..Options::new(IDENTITY) }, 1);
         (2..=200).for_each(|_| world.put("0000/", "value"));
-        let (long, short) = (watch(&mut world, 0, 2, prev_kv), watch(&mut world, 0, 181, prev_kv));
-        let (mut running, mut events) = (VecDeque::new(), 0);
+        let long = watch(&mut world, 0, 2, prev_kv);
+        let short = watch(&mut world, 0, 181, prev_kv);
+        let mut running = VecDeque::new();
+        let mut events = 0;
         while events < 20 {
             step(&mut world, &mut running, running_max);
             events += short.events().len();
@@ -172,7 +177,8 @@ struct ReplayCost {
 impl Replay {
     fn run(self) -> ReplayCost {
         let mut world = World::cold(Options { history_revisions: self.chunk, ..Options::new(IDENTITY) }, 1);
-        let (rare, idle) = (self.heavy, self.heavy + 1);
+        let rare = self.heavy;
+        let idle = self.heavy + 1;
         let name = |number: usize| {
             let prefix =
                 if number.is_multiple_of(self.rare_every) { rare } else { scatter(number) % self.heavy };
@@ -182,12 +188,16 @@ impl Replay {
         (0..UPDATES).for_each(|number| world.put(&name(number), "new"));
         world.put(&format!("{idle:04}/"), "new");
         let inboxes = Vec::from_iter((0..=idle).map(|number| watch(&mut world, number, 3, true)));
-        let (mut now, mut running, mut cost, mut events) = (0, Vec::new(), ReplayCost::default(), 0);
+        let mut now = 0;
+        let mut running = Vec::new();
+        let mut cost = ReplayCost::default();
+        let mut events = 0;
         let scans_before = world.scans();
         loop {
             for read in world.hub.start_reads(self.running_max) {
                 let time = || world.disk_reads() + world.scans() * (self.scan_time - 1);
-                let (before, finished) = (time(), read.run());
+                let before = time();
+                let finished = read.run();
                 running.push((now + time() - before, finished));
             }
             running.sort_by_key(|(end, _)| Reverse(*end));
@@ -245,13 +255,16 @@ fn passes_and_values(ranges: &[(String, String)], running_max: usize) -> (usize,
     world.write(|txn| names.iter().for_each(|name| put(txn, name, "old")));
     names.iter().for_each(|name| world.put(name, "new"));
     let inboxes = Vec::from_iter(ranges.iter().map(|(start, end)| {
-        let (inbox, range_end) = (Inbox::endless(), end.clone().into());
+        let inbox = Inbox::endless();
+        let range_end = end.clone().into();
         let stream = world.hub.open(inbox.clone());
         let request = WatchCreateRequest { range_end, start_revision: 3, prev_kv: true, ..request(start) };
         world.hub.create(stream, &request);
         inbox
     }));
-    let (reads_before, scans_before, mut running) = (world.disk_reads(), world.scans(), VecDeque::new());
+    let reads_before = world.disk_reads();
+    let scans_before = world.scans();
+    let mut running = VecDeque::new();
     while step(&mut world, &mut running, running_max) {}
     for (inbox, (start, end)) in inboxes.iter().zip(ranges) {
         let events = inbox.read().into_iter().flat_map(|response| response.events);
@@ -293,7 +306,8 @@ fn revisions_without_events_before_a_large_one_cost_one_scan() {
                 fill(txn);
             });
             world.hub.publish_by_reads(commit.revision);
-            let (before, inbox) = (world.disk_reads(), watch(&mut world, 0, 3, prev_kv));
+            let before = world.disk_reads();
+            let inbox = watch(&mut world, 0, 3, prev_kv);
             world.sync();
             assert_eq!(inbox.events().len(), 20);
             world.disk_reads() - before

@@ -217,10 +217,11 @@ impl Play {
             }
             Step::RunRead(_) | Step::FinishRead(_) => {}
             Step::CompactLater(back) => {
-                let (revision, mut txn) =
-                    (self.world.store.reader().revision() - back, self.world.store.write());
+                let revision = self.world.store.reader().revision() - back;
+                let mut txn = self.world.store.write();
                 if revision > self.compacted && revision > 0 {
-                    (self.compaction, self.compacted) = (Some(txn.compact(revision).unwrap()), revision);
+                    self.compaction = Some(txn.compact(revision).unwrap());
+                    self.compacted = revision;
                     txn.commit().unwrap();
                 }
             }
@@ -412,7 +413,8 @@ impl Play {
             return;
         }
         let events = std::mem::take(&mut seen.open);
-        let (first, last) = (revision(&events[0]), revision(events.last().unwrap()));
+        let first = revision(&events[0]);
+        let last = revision(events.last().unwrap());
         assert!(last <= header_revision);
         assert!(first > seen.bookmark, "progress must not overtake events");
         assert!(

@@ -161,7 +161,8 @@ fn describe(response: &WatchResponse) -> String {
 }
 
 fn pair(kv: &KeyValue) -> String {
-    let (key, value) = (String::from_utf8_lossy(&kv.key), String::from_utf8_lossy(&kv.value));
+    let key = String::from_utf8_lossy(&kv.key);
+    let value = String::from_utf8_lossy(&kv.value);
     if value.is_empty() { key.into_owned() } else { format!("{key}={value}") }
 }
 

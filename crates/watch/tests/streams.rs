@@ -37,7 +37,8 @@ impl Counter {
 #[test]
 fn an_outbox_is_flushed_once_for_any_number_of_responses() {
     let mut world = World::new();
-    let (busy, idle) = (Arc::new(Counter::default()), Arc::new(Counter::default()));
+    let busy = Arc::new(Counter::default());
+    let idle = Arc::new(Counter::default());
     let stream = world.hub.open(busy.clone());
     let _quiet = world.hub.open(idle.clone());
     for _ in 0..10 {
@@ -62,8 +63,10 @@ fn an_outbox_is_flushed_once_for_any_number_of_responses() {
 #[test]
 fn a_closed_stream_gets_no_events_or_responses() {
     let mut world = World::new();
-    let (gone, stays) = (Inbox::endless(), Inbox::endless());
-    let (first, second) = (world.hub.open(gone.clone()), world.hub.open(stays.clone()));
+    let gone = Inbox::endless();
+    let stays = Inbox::endless();
+    let first = world.hub.open(gone.clone());
+    let second = world.hub.open(stays.clone());
     for stream in [first, second] {
         world.hub.create(stream, &request("a"));
         world.hub.create(stream, &WatchCreateRequest { start_revision: 1, ..request("a") });
@@ -136,7 +139,9 @@ fn revisions_are_joined_only_into_small_responses_that_begin_at_the_start_revisi
         (WatchCreateRequest { start_revision: 4, ..request("k") }, 1, &[1, 1]),
     ];
     for (request, value_bytes, expected) in cases {
-        let (mut world, inbox, value) = (World::new(), Inbox::endless(), "v".repeat(value_bytes));
+        let mut world = World::new();
+        let inbox = Inbox::endless();
+        let value = "v".repeat(value_bytes);
         let stream = world.hub.open(inbox.clone());
         world.hub.create(stream, &request);
         assert!(inbox.next().unwrap().created);
@@ -150,7 +155,8 @@ fn revisions_are_joined_only_into_small_responses_that_begin_at_the_start_revisi
 
 #[test]
 fn a_closing_stream_tells_their_progress_only_to_watchers_that_can_resume_from_it() {
-    let (mut world, inbox) = (World::new(), Inbox::endless());
+    let mut world = World::new();
+    let inbox = Inbox::endless();
     let stream = world.hub.open(inbox.clone());
     let from = |start_revision, key| WatchCreateRequest { start_revision, ..request(key) };
     for create in [request("quiet"), request("earlier"), request("last"), from(99, "future")] {
@@ -173,7 +179,8 @@ fn a_closing_stream_tells_their_progress_only_to_watchers_that_can_resume_from_i
 /// Regression: a watcher that a compaction had cancelled was kept and counted until its client cancelled it.
 #[test]
 fn a_compacted_watcher_keeps_only_its_id() {
-    let (mut world, inbox) = (World::new(), Inbox::endless());
+    let mut world = World::new();
+    let inbox = Inbox::endless();
     (0..5).for_each(|_| world.put("a", "1"));
     world.compact(5);
     let stream = world.hub.open(inbox.clone());

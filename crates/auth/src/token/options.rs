@@ -56,7 +56,10 @@ fn pairs(options: Option<&str>) -> Result<Vec<(&str, &str)>> {
 }
 
 fn jwt(options: &[(&str, &str)]) -> Result<JwtOptions> {
-    let (mut algorithm, mut public_key, mut private_key, mut ttl) = (None, None, None, DEFAULT_TTL);
+    let mut algorithm = None;
+    let mut public_key = None;
+    let mut private_key = None;
+    let mut ttl = DEFAULT_TTL;
     for (name, value) in options {
         match *name {
             "sign-method" => algorithm = Some(parse_algorithm(value)?),

@@ -183,7 +183,8 @@ impl Incoming {
 
     /// Makes this generation the current one.
     pub(super) fn switch(self, at: &mut dyn FnMut(Step)) -> Result<Generation> {
-        let (next, pointer) = (self.generation.root.join(NEXT_POINTER), self.generation.root.join(POINTER));
+        let next = self.generation.root.join(NEXT_POINTER);
+        let pointer = self.generation.root.join(POINTER);
         let switch = |at: &mut dyn FnMut(Step)| {
             let mut file = durable::descriptors::retry(|| File::create(&next))?;
             writeln!(file, "{}", self.generation.number)?;

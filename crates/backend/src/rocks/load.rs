@@ -51,7 +51,8 @@ impl DiskBackend {
         if puts.is_empty() {
             return Ok(());
         }
-        let (path, mut ingest) = (self.path.join(name), IngestExternalFileOptions::default());
+        let path = self.path.join(name);
+        let mut ingest = IngestExternalFileOptions::default();
         ingest.set_move_files(true);
         // After a crash, this name may be a second link to a file of the database.
         drop(std::fs::remove_file(&path));

@@ -38,7 +38,8 @@ fn passes_the_suite() {
 #[test]
 fn a_load_survives_a_crash_with_all_commits_before_it() {
     let dir = tempfile::tempdir().unwrap();
-    let (live, copy) = (dir.path().join("live"), dir.path().join("copy"));
+    let live = dir.path().join("live");
+    let copy = dir.path().join("copy");
     let backend = open(&live);
     put(&backend, b"1", b"one");
     let mut tx = backend.begin();
@@ -55,7 +56,8 @@ fn a_load_survives_a_crash_with_all_commits_before_it() {
 #[test]
 fn only_flushed_commits_survive_a_crash_in_all_tables() {
     let dir = tempfile::tempdir().unwrap();
-    let (live, copy) = (dir.path().join("live"), dir.path().join("copy"));
+    let live = dir.path().join("live");
+    let copy = dir.path().join("copy");
     let backend = open(&live);
     put(&backend, b"1", b"one");
     backend.flush().unwrap();
@@ -149,7 +151,8 @@ fn a_missing_file_is_an_error_at_open() {
 #[test]
 fn a_checkpoint_has_all_commits() {
     let dir = tempfile::tempdir().unwrap();
-    let (live, copy) = (dir.path().join("live"), dir.path().join("copy"));
+    let live = dir.path().join("live");
+    let copy = dir.path().join("copy");
     let backend = open(&live);
     put(&backend, b"1", b"one");
     backend.checkpoint(&copy).unwrap();
@@ -216,7 +219,8 @@ fn paused_compactions_leave_the_files_until_they_are_resumed() {
 #[test]
 fn writes_are_rejected_after_a_failed_flush() {
     let dir = tempfile::tempdir().unwrap();
-    let (here, elsewhere) = (dir.path().join("here"), dir.path().join("elsewhere"));
+    let here = dir.path().join("here");
+    let elsewhere = dir.path().join("elsewhere");
     let backend = open(&here);
     put(&backend, b"1", b"one");
     // Renaming the directory makes every new file fail, as on a failed disk.
@@ -339,7 +343,8 @@ fn a_crash_during_the_installation_of_a_checkpoint_leaves_old_or_new_data() {
 #[test]
 fn replaced_files_are_deleted_with_the_last_user() {
     let dir = tempfile::tempdir().unwrap();
-    let (live, checkpoint) = (dir.path().join("live"), dir.path().join("checkpoint"));
+    let live = dir.path().join("live");
+    let checkpoint = dir.path().join("checkpoint");
     let old = open(&live);
     put(&old, b"1", b"one");
     old.checkpoint(&checkpoint).unwrap();
@@ -363,7 +368,8 @@ fn replaced_files_are_deleted_with_the_last_user() {
 #[test]
 fn a_replaced_backend_cannot_be_replaced_again() {
     let dir = tempfile::tempdir().unwrap();
-    let (live, checkpoint) = (dir.path().join("live"), dir.path().join("checkpoint"));
+    let live = dir.path().join("live");
+    let checkpoint = dir.path().join("checkpoint");
     let old = open(&live);
     put(&old, b"1", b"one");
     old.checkpoint(&checkpoint).unwrap();
@@ -384,7 +390,8 @@ fn put_any(backend: &dyn Backend, key: &[u8], value: &[u8]) {
 #[test]
 fn an_incomplete_checkpoint_is_rejected_without_a_change() {
     let dir = tempfile::tempdir().unwrap();
-    let (live, checkpoint) = (dir.path().join("live"), dir.path().join("checkpoint"));
+    let live = dir.path().join("live");
+    let checkpoint = dir.path().join("checkpoint");
     let backend = open(&live);
     put(&backend, b"1", b"one");
     backend.checkpoint(&checkpoint).unwrap();
@@ -440,7 +447,8 @@ fn table_files_beyond_the_limit_are_closed() {
 #[test]
 fn the_manifest_does_not_grow_with_the_number_of_flushes() {
     let dir = tempfile::tempdir().unwrap();
-    let (backend, key) = (open(dir.path()), [7; 8000]);
+    let backend = open(dir.path());
+    let key = [7; 8000];
     // The list has the first and the last key of each file, so these rounds write more than a megabyte to it.
     for round in 0..40 {
         put(&backend, &key, &[round]);
@@ -457,7 +465,8 @@ fn the_manifest_does_not_grow_with_the_number_of_flushes() {
 /// Regression: a checkpoint refused the empty directory that raftlog passes, and an installation deleted all files.
 #[test]
 fn a_checkpoint_fills_an_empty_directory_and_its_installation_keeps_foreign_files() {
-    let (dir, copy) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let copy = tempfile::tempdir().unwrap();
     let backend = DiskBackend::open(dir.path(), Options::default()).unwrap();
     fs::write(dir.path().join("notes.log"), "mine").unwrap();
     backend.checkpoint(copy.path()).unwrap();
@@ -471,7 +480,8 @@ fn a_list_caches_only_the_blocks_of_small_records_and_only_in_free_room() {
     let cached = |value_bytes: usize, cache_bytes: usize| {
         let dir = tempfile::tempdir().unwrap();
         let backend = DiskBackend::open(dir.path(), Options { cache_bytes, ..Options::default() }).unwrap();
-        let (bytes, mut tx) = (Vec::from_iter((0..2000_u16).flat_map(u16::to_be_bytes)), backend.begin());
+        let bytes = Vec::from_iter((0..2000_u16).flat_map(u16::to_be_bytes));
+        let mut tx = backend.begin();
         let keys = Vec::from_iter(bytes.chunks(2));
         for key in &keys {
             tx.put(Table::Rev, key, &vec![0; value_bytes]);

@@ -153,7 +153,8 @@ mod tests {
 
     /// Commits records that do not compress.
     fn put(backend: &DiskBackend, keys: std::ops::Range<u64>) {
-        let (mut tx, mut random) = (backend.begin(), DefaultHasher::new());
+        let mut tx = backend.begin();
+        let mut random = DefaultHasher::new();
         for key in keys {
             let word = |_| {
                 random.write_u64(key);
@@ -166,9 +167,13 @@ mod tests {
 
     #[test]
     fn scattered_deletes_cause_few_rewrites_and_free_their_space() {
-        let (dir, (keys, round, rounds)) = (tempfile::tempdir().unwrap(), (6000, 500, 24));
+        let dir = tempfile::tempdir().unwrap();
+        let keys = 6000;
+        let round = 500;
+        let rounds = 24;
         let backend = DiskBackend::open(dir.path(), Options::default()).unwrap();
-        let (mut live, mut seen) = (Vec::new(), BTreeMap::new());
+        let mut live = Vec::new();
+        let mut seen = BTreeMap::new();
         for first in (0..keys / round + rounds).map(|number| number * round) {
             put(&backend, first..first + round);
             backend.flush().unwrap();
@@ -194,14 +199,17 @@ mod tests {
 
     /// Returns the most bytes that were above the last level, and how many files from before the deletes were rewritten.
     fn delete_amid_puts(rounds: u64, paused: bool) -> (u64, usize) {
-        let (dir, keys, round) = (tempfile::tempdir().unwrap(), 20_000, 500);
+        let dir = tempfile::tempdir().unwrap();
+        let keys = 20_000;
+        let round = 500;
         let backend = DiskBackend::open(dir.path(), Options::default()).unwrap();
         for first in (0..keys).step_by(1000) {
             put(&backend, first..first + 1000);
             backend.flush().unwrap();
         }
         backend.begin_deletes().and_then(|()| backend.pause_compactions(paused)).unwrap();
-        let (mut old, mut most) = (backend.files_of(Table::Rev).unwrap(), 0);
+        let mut old = backend.files_of(Table::Rev).unwrap();
+        let mut most = 0;
         for number in 0..rounds {
             put(&backend, keys + number * round..keys + (number + 1) * round);
             let mut tx = backend.begin();
@@ -246,7 +254,9 @@ mod tests {
     /// were merged each round.
     #[test]
     fn the_tombstones_of_many_files_are_counted_also_after_a_restart() {
-        let (dir, files, records) = (tempfile::tempdir().unwrap(), 30, 300);
+        let dir = tempfile::tempdir().unwrap();
+        let files = 30;
+        let records = 300;
         let backend = DiskBackend::open(dir.path(), Options::default()).unwrap();
         for first in (0..files).map(|file| file * records) {
             put(&backend, first..first + records);
@@ -254,7 +264,8 @@ mod tests {
         }
         let table_bytes = files * records * VALUE_BYTES;
         backend.db.compact_range_cf(backend.family(Table::Rev), None::<&[u8]>, None::<&[u8]>);
-        let (base_bytes, step_bytes) = (table_bytes / 2, records * VALUE_BYTES / 2);
+        let base_bytes = table_bytes / 2;
+        let step_bytes = records * VALUE_BYTES / 2;
         backend.set_levels(Levels { base_bytes, step_bytes, flushed_files: 1, ..Levels::PLAIN }).unwrap();
         let mut tx = backend.begin();
         (0..files).for_each(|file| tx.delete(Table::Rev, &(file * records + 1).to_be_bytes()));
@@ -270,7 +281,8 @@ mod tests {
     #[test]
     fn small_tables_small_rounds_and_full_disks_get_no_flush() {
         let dir = tempfile::tempdir().unwrap();
-        let (backend, mut next) = (DiskBackend::open(dir.path(), Options::default()).unwrap(), 0);
+        let backend = DiskBackend::open(dir.path(), Options::default()).unwrap();
+        let mut next = 0;
         let rounds = [
             (1000, false, false),
             (5000, false, true),

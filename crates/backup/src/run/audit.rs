@@ -38,8 +38,9 @@ impl Tail {
     }
 
     async fn route_from(self, backup: &Backup, floor: i64) -> Result<(Route, BTreeMap<Name, Stamp>)> {
-        let (base, mut builder, mut stamps) =
-            (self.snapshot.name, CatalogBuilder::default(), BTreeMap::new());
+        let base = self.snapshot.name;
+        let mut builder = CatalogBuilder::default();
+        let mut stamps = BTreeMap::new();
         let add = |listed| {
             if let Listed::Object { object, stamp, .. } = listed
                 && is_behind(&object.name, &base)
@@ -79,7 +80,8 @@ impl Jobs {
         let keys = Arc::clone(&self.backup.keys);
         if let Some(keys) = blocking(move || keys.changed()).await? {
             self.monitor.info("the key file has changed");
-            (self.backup.keys, self.readable) = (Arc::new(keys), Arc::default());
+            self.backup.keys = Arc::new(keys);
+            self.readable = Arc::default();
         }
         match self.read_tail(tail).await {
             // The retention may have deleted the objects after a newer snapshot.

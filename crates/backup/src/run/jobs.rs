@@ -119,7 +119,8 @@ impl Jobs {
         check_encryption(&self.backup, &outline).await?;
         blocking(move || store.delete_abandoned()).await;
         self.policy.consider_all(&self.backup, &outline, &self.monitor).await?;
-        let (now, gap_max) = (self.policy.now(), times::millis(snapshot_interval).saturating_mul(2));
+        let now = self.policy.now();
+        let gap_max = times::millis(snapshot_interval).saturating_mul(2);
         // The time of the retention lags after a jump of the clock.
         let neighbours = Neighbours::find(&outline, own, times::now());
         if let Some(own) =
@@ -165,7 +166,8 @@ impl Jobs {
         // No snapshot may stay without its segments, because a restore could take their absence for idleness.
         let mut snapshots: Vec<Name> =
             chain.snapshots.iter().map(|snapshot| snapshot.name).filter(|name| expiry.covers(name)).collect();
-        let (store, end) = (&self.backup.store, chain.end());
+        let store = &self.backup.store;
+        let end = chain.end();
         loop {
             let mut segments = BTreeSet::new();
             let add = |listed| {
@@ -180,7 +182,8 @@ impl Jobs {
                 }
             };
             store.list(Some((chain.id, 0)), add).await?;
-            let (count, is_last) = (snapshots.len() + segments.len(), segments.len() < EXPIRED_MAX);
+            let count = snapshots.len() + segments.len();
+            let is_last = segments.len() < EXPIRED_MAX;
             store.delete(std::mem::take(&mut snapshots)).await?;
             // `verify` recognises the retention by the first segment, which goes first.
             store.delete(segments.into_iter().collect()).await?;

@@ -86,7 +86,8 @@ impl Jobs {
 
     async fn link(&self, endpoint: String, origin: Origin) -> Result<Link> {
         let source = Source::connect(&self.client, &endpoint).await?;
-        let (client, tick) = (source.client().clone(), self.tick);
+        let client = source.client().clone();
+        let tick = self.tick;
         let database_bytes = Arc::new(AtomicI64::new(i64::MAX));
         if is_fenced(&client, &database_bytes).await {
             return Err(fenced(&endpoint));
@@ -118,7 +119,8 @@ impl Jobs {
                 (follower, Some(chain))
             }
         };
-        let (mut fence, bytes) = (JoinSet::new(), Arc::clone(&database_bytes));
+        let mut fence = JoinSet::new();
+        let bytes = Arc::clone(&database_bytes);
         fence.spawn(async move {
             while !is_fenced(&client, &bytes).await {
                 tokio::time::sleep(tick).await;

@@ -70,7 +70,8 @@ impl Monitor {
             let millis = (times::now() - if time > 0 { time } else { self.started }).abs();
             format!("{}.{:03}", millis / 1000, millis % 1000)
         };
-        let (mut page, name) = (Page::default(), |name| format!("etcd_rs_backup_{name}"));
+        let mut page = Page::default();
+        let name = |name| format!("etcd_rs_backup_{name}");
         let help = "The age of the newest state that is known to be saved.";
         page.gauge(&name("age_seconds"), help, age(status.saved_time));
         page.gauge(&name("revision"), "The newest saved revision.", status.saved_revision);
@@ -104,13 +105,17 @@ impl Monitor {
     pub(crate) fn saved(&self, revision: i64, time: i64) {
         let mut status = self.status.lock();
         if time >= status.saved_time || times::is_future(status.saved_time) {
-            (status.saved_revision, status.saved_time) = (revision, time);
+            status.saved_revision = revision;
+            status.saved_time = time;
         }
     }
 
     /// Replaces the saved state, also by an older one.
     pub(super) fn reset(&self, revision: i64, time: i64) {
-        self.update(|status| (status.saved_revision, status.saved_time) = (revision, time));
+        self.update(|status| {
+            status.saved_revision = revision;
+            status.saved_time = time;
+        });
     }
 
     pub(super) fn other_writers(&self, clusters: &BTreeSet<u64>) {
@@ -132,7 +137,8 @@ impl Monitor {
     }
 
     pub(super) fn failed(&self, side: Side, message: &str) {
-        let (now, mut status) = (times::now(), self.status.lock());
+        let now = times::now();
+        let mut status = self.status.lock();
         let (count, logged) = &mut status.failures[side as usize];
         *count += 1;
         if (now - *logged).abs() >= QUIET_MILLIS {

@@ -137,8 +137,8 @@ mod tests {
     fn outline(chains: &[Saved]) -> Catalog {
         let mut builder = CatalogBuilder::default();
         for &(cluster, lineage, seconds, last, ahead) in chains {
-            let (chain, [since, until]) =
-                (ChainId::in_lineage(cluster, lineage), seconds.map(|second| second * 1000));
+            let chain = ChainId::in_lineage(cluster, lineage);
+            let [since, until] = seconds.map(|second| second * 1000);
             let snapshot = Name { chain, start: last, last, since, until: since, kind: Kind::Snapshot };
             for name in [snapshot, Name { until, kind: Kind::Segment, ..snapshot }] {
                 builder.add(

@@ -125,7 +125,9 @@ impl OpenChain {
     /// Goes on at the start of a new link, which is ahead if another process has saved more.
     pub(super) fn skip_to(&mut self, start: &Position) {
         if start.revision > self.position.revision {
-            (self.start, self.position, self.wants_observation) = (start.clone(), start.clone(), true);
+            self.start = start.clone();
+            self.position = start.clone();
+            self.wants_observation = true;
             self.records.clear();
         }
     }
@@ -145,7 +147,8 @@ impl OpenChain {
             }
         } else {
             // A restore to a time finds a revision only by the observation behind it.
-            (self.is_changed, self.wants_observation) = (true, true);
+            self.is_changed = true;
+            self.wants_observation = true;
         }
     }
 
@@ -180,7 +183,8 @@ impl OpenChain {
     ) -> (Name, Vec<u8>) {
         self.position.forget_old();
         let start = std::mem::replace(&mut self.start, self.position.clone());
-        let (last, until) = (self.position.revision, self.position.time);
+        let last = self.position.revision;
+        let until = self.position.time;
         let name = Name {
             chain: self.id,
             start: start.revision,
@@ -190,8 +194,8 @@ impl OpenChain {
             kind: Kind::Segment,
         };
         let header = SegmentHeader { start, users: self.saved_users, retention, hold_millis };
-        let (records, mut sealer) =
-            (std::mem::take(&mut self.records), Sealer::new(&backup.keys, &name.to_string()));
+        let records = std::mem::take(&mut self.records);
+        let mut sealer = Sealer::new(&backup.keys, &name.to_string());
         let object = blocking(move || sealer.push(&header.with(&records), true)).await;
         self.is_changed = false;
         self.has_hold = hold_millis.is_some();
@@ -233,7 +237,9 @@ impl OpenChain {
         }
         self.tail.get_or_insert(Tail { snapshot, floor: 0, end: snapshot.name.end() }).snapshot = snapshot;
         // The next segment tells a later `run` which users are saved.
-        (self.saved_users, self.users_saved_at, self.wants_observation) = (Some(users), Instant::now(), true);
+        self.saved_users = Some(users);
+        self.users_saved_at = Instant::now();
+        self.wants_observation = true;
     }
 
     pub(super) fn take_audit(&mut self, audit: Audit) {

@@ -33,7 +33,8 @@ pub(super) struct Policy {
 impl Policy {
     pub(super) async fn new(backup: &Backup, outline: &Catalog, options: &RunOptions) -> Result<Self> {
         let recorded = newest_retention(backup, outline).await?;
-        let (millis, started) = (options.retention.map_or(i64::MAX, times::millis), times::now());
+        let millis = options.retention.map_or(i64::MAX, times::millis);
+        let started = times::now();
         let retention = if !options.inherit_retention {
             Some(Retention {
                 millis,
@@ -44,7 +45,8 @@ impl Policy {
         } else {
             recorded
         };
-        let (retention, is_inherited) = (Mutex::new(retention), options.inherit_retention);
+        let retention = Mutex::new(retention);
+        let is_inherited = options.inherit_retention;
         let clusters: BTreeSet<u64> = outline.chains.iter().map(|chain| chain.id.cluster).collect();
         let mut recorded = BTreeMap::new();
         for cluster in clusters.into_iter().filter(|_| is_inherited) {

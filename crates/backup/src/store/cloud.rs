@@ -73,7 +73,8 @@ impl Bucket<'_> {
 /// The variables with a prefix that a builder knows, without the line end that secrets often have.
 fn settings<K: FromStr>(prefix: &str) -> Result<Vec<(K, String)>, String> {
     let known = std::env::vars_os().filter_map(|(name, value)| {
-        let (name, value) = (name.to_str().filter(|name| name.starts_with(prefix))?, value.to_str()?.trim());
+        let name = name.to_str().filter(|name| name.starts_with(prefix))?;
+        let value = value.to_str()?.trim();
         let key = name.to_ascii_lowercase().parse().ok()?;
         Some(
             fault(name, value)

@@ -43,7 +43,8 @@ impl Store {
 
     /// A cloud lists names in the order of their first revisions, so a bisection finds the last ones.
     async fn last_names(&self, chain: ChainId, revision: i64) -> Result<Vec<Name>> {
-        let (mut low, mut high) = (0, revision);
+        let mut low = 0;
+        let mut high = revision;
         while high - low > 1 {
             let middle = i64::midpoint(low, high);
             let names = self.names_from(chain, middle, PROBE_NAMES).await?;
@@ -82,7 +83,8 @@ mod tests {
         for (segments, step) in [(1, 0), (1, 500), (1000, 1), (2500, 7), (2500, 0)] {
             let objects = Arc::new(object_store::memory::InMemory::new());
             let store = Store::new(objects, "memory", None);
-            let (chain, kind) = (ChainId::random(7), Kind::Segment);
+            let chain = ChainId::random(7);
+            let kind = Kind::Segment;
             for number in 0..segments {
                 let start = 2 + number * step;
                 let name = Name { chain, start, since: number, last: start + step, until: number + 1, kind };

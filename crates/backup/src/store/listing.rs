@@ -101,8 +101,8 @@ impl Store {
         };
         while let Some(meta) = self.within(PAGE_BYTES, listing.next()).await? {
             let meta = meta.map_err(|error| self.failed("list", &error))?;
-            let (written, stamp) =
-                (meta.last_modified.timestamp_millis(), Stamp::of_tag(meta.size, meta.e_tag.as_deref()));
+            let written = meta.last_modified.timestamp_millis();
+            let stamp = Stamp::of_tag(meta.size, meta.e_tag.as_deref());
             Listed::new(meta.location.into(), meta.size, written, stamp).into_iter().for_each(&mut visit);
         }
         Ok(())

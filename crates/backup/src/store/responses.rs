@@ -71,7 +71,8 @@ pub(crate) fn usable_listing(text: &str) -> Result<String, &'static str> {
     }
     let mut page = text.to_owned();
     for (entry, name) in ENTRIES {
-        let (open, close) = (format!("<{entry}>"), format!("</{entry}>"));
+        let open = format!("<{entry}>");
+        let close = format!("</{entry}>");
         let mut kept = String::with_capacity(page.len());
         for part in page.split_inclusive(&close) {
             kept += match part.rsplit_once(&open).filter(|_| part.ends_with(&close)) {

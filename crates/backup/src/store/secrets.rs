@@ -52,7 +52,8 @@ fn secret_variables() -> Vec<(String, String)> {
         }
     };
     let secret = std::env::vars_os().filter_map(|(name, value)| {
-        let (name, value) = (name.to_str()?, value.to_str()?.trim());
+        let name = name.to_str()?;
+        let value = value.to_str()?.trim();
         let is_public = PUBLIC.iter().any(|word| name.contains(word));
         (is_setting(name) && !is_public && value.len() >= SECRET_BYTES_MIN)
             .then(|| (name.to_owned(), value.to_owned()))

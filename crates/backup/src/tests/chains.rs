@@ -20,7 +20,8 @@ fn delayed(name: Name, millis: i64) -> Name {
 async fn a_point_comes_from_the_writer_that_was_present() {
     // Chains of older versions have random lineages.
     for lineage in [0, 500] {
-        let (present, mut away) = (in_lineage(0, 0), in_lineage(lineage, 0));
+        let present = in_lineage(0, 0);
+        let mut away = in_lineage(lineage, 0);
         away.records.retain(
             |record| !matches!(record, Record::Observation(seen) if (3000..12_000).contains(&seen.time)),
         );
@@ -55,7 +56,9 @@ async fn the_observations_around_a_time_show_a_pause_however_the_catching_up_is_
 
 #[tokio::test]
 async fn the_last_observation_has_the_revision_that_a_later_time_restores_wherever_the_chain_ends() {
-    let (history, time, mut untimed) = (in_lineage(0, 0), observed(LAST) + 60_000, 0);
+    let history = in_lineage(0, 0);
+    let time = observed(LAST) + 60_000;
+    let mut untimed = 0;
     for end in 1..=25 {
         let saved = Saved::new(&[vec![history.snapshot(1)], history.segments(&[0, end])].concat());
         let catalog = saved.backup.catalog().await.unwrap();
@@ -69,7 +72,8 @@ async fn the_last_observation_has_the_revision_that_a_later_time_restores_wherev
 
 #[tokio::test]
 async fn chains_that_differ_need_a_choice() {
-    let (first, second) = (in_lineage(0, 0), in_lineage(1, 12));
+    let first = in_lineage(0, 0);
+    let second = in_lineage(1, 12);
     let saved = Saved::new(&[first.objects(), second.objects()].concat());
     for target in [Target::Revision(LAST), Target::Time(observed(12)), Target::Latest] {
         let error = saved.restore(target).await.unwrap_err();
@@ -115,7 +119,8 @@ fn a_clock_that_is_behind_does_not_hide_the_newest_chain() {
 async fn a_clock_that_was_ahead_does_not_hide_later_revisions() {
     // By now, the first of these times has passed.
     for ahead in [600_000, times::now() + 365 * 86_400_000] {
-        let (mut first, second) = (in_lineage(0, 0), in_lineage(0, 0));
+        let mut first = in_lineage(0, 0);
+        let second = in_lineage(0, 0);
         (4..=LAST).for_each(|revision| first.observation(revision).time += ahead);
         let early = [vec![first.snapshot(1)], first.segments(&[0, 5, 9])].concat();
         let saved =

@@ -29,7 +29,8 @@ async fn a_time_in_an_outage_with_writes_is_refused() {
 
 #[tokio::test]
 async fn a_time_in_an_outage_without_writes_is_restored() {
-    let (mut history, time) = (history(), 50_000);
+    let mut history = history();
+    let time = 50_000;
     history.records.push(Record::Observation(Observation::at(100_000).into()));
     let before = [vec![history.snapshot(1)], history.segments(&[0, 25])].concat();
     let resumed = Saved::new(&[before.clone(), history.segments(&[25, 26])].concat());

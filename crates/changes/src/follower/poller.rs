@@ -97,7 +97,8 @@ fn changed<T: Clone + PartialEq>(known: &mut Option<T>, value: Option<T>) -> Opt
 
 impl Poller {
     pub(super) fn new(source: Source, clock: Clock, received: Arc<Received>, compacted: i64) -> Self {
-        let (calls, reported) = (JoinSet::new(), Reported::default());
+        let calls = JoinSet::new();
+        let reported = Reported::default();
         Self { source, clock, received, calls, round: 0, lease_round: Some(0), compacted, reported }
     }
 
@@ -126,7 +127,8 @@ impl Poller {
     }
 
     async fn poll(&mut self) -> Result<Poll> {
-        let (mut observation, mut snapshot) = (Observation::default(), None);
+        let mut observation = Observation::default();
+        let mut snapshot = None;
         while let Some(finished) = self.calls.try_join_next() {
             match finished.map_err(|_| client::Error::Closed)? {
                 Finished::Leases(list) => observation.leases = self.listed(list?),
@@ -135,7 +137,8 @@ impl Poller {
             }
         }
         if self.lease_round.take_if(|round| *round <= self.round).is_some() {
-            let (source, known) = (self.source.clone(), self.reported.leases.clone());
+            let source = self.source.clone();
+            let known = self.reported.leases.clone();
             let are_few = known.as_ref().is_some_and(|known| known.len() < LEASES_PER_ROUND);
             let used = std::mem::take(&mut *self.received.leases());
             let list = async move { list_leases(&source, &known.unwrap_or_default(), &used).await };
@@ -172,7 +175,8 @@ impl Poller {
     }
 
     fn start(&mut self, request: Request, revision: i64) {
-        let (client, clock) = (self.source.client.clone(), self.clock.clone());
+        let client = self.source.client.clone();
+        let clock = self.clock.clone();
         self.calls.spawn(async move {
             match request {
                 Request::Snapshot(file) => Finished::Snapshot(Snapshot::receive(&client, &clock, file).await),

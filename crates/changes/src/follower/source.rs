@@ -110,7 +110,8 @@ impl Source {
     /// The compacted revision, which was `known` before; 0 for none. The API has no call for it, so this bisects up to
     /// `current`. A concurrent compaction may be found only by the next call.
     pub(super) async fn compacted(&self, known: i64, current: i64) -> Result<i64> {
-        let (mut gone, mut kept) = (known.max(1), current);
+        let mut gone = known.max(1);
+        let mut kept = current;
         if !self.is_compacted(gone).await? {
             return Ok(known);
         }
@@ -176,7 +177,8 @@ impl Source {
         let limits = within(CALL_TIMEOUT, self.client.stored_limits()).await?.limits;
         let limits = limits.into_iter().filter_map(|limit| Some((limit.quota?, limit.history_bytes)));
         let quotas = limits.map(|(quota, history_bytes)| {
-            let (bytes, keys) = (quota.bytes.unsigned_abs(), quota.keys.unsigned_abs());
+            let bytes = quota.bytes.unsigned_abs();
+            let keys = quota.keys.unsigned_abs();
             let quota = Some(PrefixQuota { prefix: quota.prefix, bytes, keys });
             HistoryQuota { quota, history_bytes: history_bytes.unsigned_abs() }
         });

@@ -110,7 +110,9 @@ impl Stream {
 
     /// Handles this response and those that have arrived behind it. The revisions before an error are passed on.
     async fn take_responses(&mut self, first: client::Result<WatchResponse>) -> Result<()> {
-        let (mut revisions, mut bytes, mut result) = (Vec::new(), 0, Ok(()));
+        let mut revisions = Vec::new();
+        let mut bytes = 0;
+        let mut result = Ok(());
         let mut next = Some(first);
         while let Some(response) = next.take() {
             bytes += response.as_ref().map_or(0, WatchResponse::encoded_len);
@@ -176,7 +178,8 @@ impl Stream {
         if self.revision + 1 == end
             && let Some((_, next)) = self.ahead.pop_front()
         {
-            (self.watch, self.is_current) = (next, false);
+            self.watch = next;
+            self.is_current = false;
         } else if self.revision >= self.newest {
             self.ahead.clear();
         }
@@ -193,7 +196,8 @@ impl Stream {
         if self.start.contradicts(&revision) {
             return Err(Discontinuity::Restored(number).into());
         }
-        (self.revision, self.progressed) = (number, Instant::now());
+        self.revision = number;
+        self.progressed = Instant::now();
         if number > self.start.revision {
             revisions.push(revision);
         }

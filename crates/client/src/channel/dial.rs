@@ -129,7 +129,9 @@ impl Dialer {
         {
             let transport = transport("http://localhost", options)
                 .map_err(|reason| Error::BadEndpoint { endpoint: endpoint.to_owned(), reason })?;
-            let (open, endpoint, limit) = (Arc::clone(open), endpoint.to_owned(), options.connect_timeout);
+            let open = Arc::clone(open);
+            let endpoint = endpoint.to_owned();
+            let limit = options.connect_timeout;
             let dial = move |_| {
                 let opening = open(endpoint.clone());
                 async move { within(limit, opening).await.map(TokioIo::new) }
@@ -151,7 +153,8 @@ impl Dialer {
         };
         let mut transport = transport(&uri, options)
             .map_err(|reason| Error::BadEndpoint { endpoint: endpoint.to_owned(), reason })?;
-        let (limit, connect) = (options.connect_timeout, options.connect_tcp);
+        let limit = options.connect_timeout;
+        let connect = options.connect_tcp;
         let Some(connector) = connector else {
             if let Place::Tcp(address) = &target.place {
                 let address = with_port(address, 80);
@@ -166,12 +169,15 @@ impl Dialer {
             }
             return Ok(transport.connect_lazy());
         };
-        let (host, last) = (target.host(), last.clone());
+        let host = target.host();
+        let last = last.clone();
         Ok(match target.place {
             Place::Tcp(address) => {
                 let address = with_port(&address, 443);
                 let dial = move |_| {
-                    let (connector, host, address) = (connector.clone(), host.clone(), address.clone());
+                    let connector = connector.clone();
+                    let host = host.clone();
+                    let address = address.clone();
                     let last = last.clone();
                     async move {
                         let stream = async { handshake(&connector, &host, connect(&address).await?).await };
@@ -183,7 +189,9 @@ impl Dialer {
             Place::Unix(path) => {
                 let path = path.to_owned();
                 let dial = move |_| {
-                    let (connector, host, path) = (connector.clone(), host.clone(), path.clone());
+                    let connector = connector.clone();
+                    let host = host.clone();
+                    let path = path.clone();
                     let last = last.clone();
                     async move {
                         let stream =

@@ -36,7 +36,8 @@ impl Pool {
                 connection
                     .down()
                     .get_or_insert(Down { until: Instant::now(), ..Down::lasting(SKIP_TIME_MIN).probing() });
-                let (connection, responded) = (Arc::clone(connection), responded.clone());
+                let connection = Arc::clone(connection);
+                let responded = responded.clone();
                 tokio::spawn(async move {
                     connection.probe().await;
                     responded.send_if_modified(|()| connection.responds());
@@ -68,7 +69,8 @@ impl Connection {
 
     /// Sends a probe, and records the result.
     pub(super) fn probe(&self) -> impl Future<Output = ()> + use<> {
-        let (channel, down) = (self.channel(), Arc::clone(&self.down));
+        let channel = self.channel();
+        let down = Arc::clone(&self.down);
         let empty_message = Body::new(Full::new(Bytes::from_static(&[0; 5])));
         let request = Request::post("/grpc.health.v1.Health/Check")
             .header("content-type", "application/grpc")

@@ -125,7 +125,8 @@ impl Candidate {
     ) -> Result<(Self, Creation)> {
         // From here on, no other user deletes the key as unused.
         session.keys.join(&key);
-        let (keys, header) = (session.keys.clone(), ResponseHeader::default());
+        let keys = session.keys.clone();
+        let header = ResponseHeader::default();
         let candidate = Self { keys, key: key.clone(), revision: 0, header, on_drop: OnDrop::Leave };
         session.client().write_in_order(key, Box::pin(candidate.put(value, is_free))).await
     }

@@ -25,7 +25,8 @@ impl Session {
     /// # Errors
     /// Any of [`Error`]; [`Error::LeaseExpired`] if the session ended while waiting.
     pub async fn campaign(&self, name: impl Into<Bytes>, value: impl Into<Bytes>) -> Result<Leadership<'_>> {
-        let (name, value) = (name.into(), value.into());
+        let name = name.into();
+        let value = value.into();
         Ok(Leadership {
             session: self,
             candidate: Candidate::acquire_shared(self, &name, Some(value)).await?,
@@ -173,7 +174,8 @@ impl Observer {
                 // The events were compacted, so read the leader again.
                 Err(error) if error.compact_revision().is_some() => self.state = ElectionState::Reading,
                 Err(error) => {
-                    (self.state, self.reported) = (ElectionState::Reading, None);
+                    self.state = ElectionState::Reading;
+                    self.reported = None;
                     return Err(error);
                 }
             }

@@ -116,7 +116,8 @@ impl Keys {
 
     /// Starts a deletion. The caller has locked the states, so that each later user finds the deletion pending.
     fn delete(&self, key: Bytes, revision: i64) -> Deletion {
-        let (keys, pending) = (self.clone(), self.client.core.writes.begin(key.clone()));
+        let keys = self.clone();
+        let pending = self.client.core.writes.begin(key.clone());
         let (caller, deletion) = oneshot::channel();
         self.client.core.runtime.spawn(async move {
             if !keys.keep_deleting(&key, revision, Some(caller)).await
@@ -140,7 +141,8 @@ impl Keys {
     ) -> bool {
         let is_there = Compare::create_revision(key.clone()).equal(revision);
         let txn = Txn::new().when([is_there]).then([Delete::new(key.clone())]);
-        let (mut backoff, mut limit) = (Backoff::new(), ABANDONED_WRITE_TIMEOUT);
+        let mut backoff = Backoff::new();
+        let mut limit = ABANDONED_WRITE_TIMEOUT;
         loop {
             let silence = async {
                 if let Some(caller) = &mut caller {
@@ -167,7 +169,8 @@ impl Keys {
 
     /// Deletes the key if a delayed request creates it while it has no user.
     pub(super) fn expect_late_creation(&self, key: Bytes) {
-        let (keys, mut lost) = (self.clone(), self.lost.clone());
+        let keys = self.clone();
+        let mut lost = self.lost.clone();
         self.client.core.runtime.spawn(async move {
             let watching = async {
                 let mut backoff = Backoff::new();

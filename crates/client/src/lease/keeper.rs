@@ -267,7 +267,8 @@ impl Kept {
         self.unanswered.clear();
         self.due.clear();
         for (&id, lease) in &mut self.leases {
-            (lease.due, lease.asked) = (now, false);
+            lease.due = now;
+            lease.asked = false;
             self.due.insert((now, id));
         }
     }
@@ -311,7 +312,9 @@ impl Kept {
         }
         let ttl = Duration::from_secs(seconds).min(TTL_MAX);
         if let Some(lease) = self.leases.get_mut(&id) {
-            (lease.deadline, lease.response_timeout, lease.asked) = (asked + ttl, ttl / 3, false);
+            lease.deadline = asked + ttl;
+            lease.response_timeout = ttl / 3;
+            lease.asked = false;
             lease.renewed = true;
             lease.tell(&Ok(answer));
         }

@@ -35,7 +35,8 @@ impl TlsOptions {
 
     /// The client certificate to present if a server requests one, and its key in PKCS #1, PKCS #8 or SEC1.
     pub fn certificate_files(mut self, cert: impl Into<PathBuf>, key: impl Into<PathBuf>) -> Self {
-        (self.cert_file, self.key_file) = (Some(cert.into()), Some(key.into()));
+        self.cert_file = Some(cert.into());
+        self.key_file = Some(key.into());
         self
     }
 

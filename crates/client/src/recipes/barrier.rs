@@ -47,7 +47,8 @@ impl Barrier {
     /// # Errors
     /// Any of [`Error`].
     pub async fn release(&self) -> Result<()> {
-        let (client, key) = (self.client.clone(), self.key.clone());
+        let client = self.client.clone();
+        let key = self.key.clone();
         self.client.write_in_order(key.clone(), async move { client.delete(key).await.map(drop) }).await
     }
 

@@ -111,7 +111,8 @@ impl Mirror {
     async fn try_read(&mut self) -> Result<bool> {
         let mut pages =
             self.client.get(self.prefix.clone()).prefix().pages(PAGE).byte_budget(Pages::BYTE_BUDGET);
-        let (mut keys, mut revision) = (BTreeMap::new(), 0);
+        let mut keys = BTreeMap::new();
+        let mut revision = 0;
         while let Some(page) = pages.next().await? {
             if revision == 0 {
                 revision = page.header.map_or(0, |header| header.revision);
@@ -121,7 +122,8 @@ impl Mirror {
         let watch = self.client.watch(self.prefix.clone()).prefix().start_revision(revision + 1);
         self.events = Some(watch.await?);
         let changed = keys != self.keys;
-        (self.keys, self.revision) = (keys, revision);
+        self.keys = keys;
+        self.revision = revision;
         Ok(changed)
     }
 

@@ -91,7 +91,8 @@ pub(super) async fn take(client: &Client, prefix: Bytes, order: SortTarget) -> R
 
 /// Deletes the key, unless it has changed. Returns `None` if another worker was faster.
 async fn claim(client: &Client, kv: KeyValue, order: SortTarget) -> Result<Option<Item>> {
-    let (runtime, client) = (&client.core.runtime, client.clone());
+    let runtime = &client.core.runtime;
+    let client = client.clone();
     // A task goes on if the caller is dropped. Otherwise the item could be deleted from the queue and lost.
     let claiming = runtime.spawn(async move {
         let is_there = Compare::mod_revision(kv.key.clone()).equal(kv.mod_revision);

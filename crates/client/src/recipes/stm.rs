@@ -45,7 +45,8 @@ impl Client {
     /// ```no_run
     /// # async fn example(client: etcd_rs_client::Client) -> etcd_rs_client::Result<()> {
     /// let swap = client.stm(async |keys| {
-    ///     let (a, b) = (keys.get("a").await?, keys.get("b").await?);
+    ///     let a = keys.get("a").await?;
+    ///     let b = keys.get("b").await?;
     ///     keys.put("a", b.unwrap_or_default());
     ///     keys.put("b", a.unwrap_or_default());
     ///     Ok(())

@@ -17,7 +17,8 @@ impl Watch<'_> {
     /// # Errors
     /// Any of [`Error`]. The call is not retried, not even with a new token.
     pub async fn direct(mut self) -> Result<DirectWatch> {
-        let (core, namespace) = (&self.client.core, self.client.namespace.clone());
+        let core = &self.client.core;
+        let namespace = self.client.namespace.clone();
         core.check_runtime()?;
         namespace.watch(&mut self.request);
         let (requests, outgoing) = mpsc::unbounded_channel();

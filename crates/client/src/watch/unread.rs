@@ -23,7 +23,8 @@ const SHARED_BYTES_MAX: usize = 64 << 10;
 type SizedItem = (Result<WatchResponse>, usize);
 
 pub(super) fn channel() -> (ResponseSender, ResponseReceiver) {
-    let ((sender, receiver), unread) = (mpsc::unbounded_channel(), Arc::<AtomicUsize>::default());
+    let (sender, receiver) = mpsc::unbounded_channel();
+    let unread = Arc::<AtomicUsize>::default();
     (
         ResponseSender { sender, unread: unread.clone() },
         ResponseReceiver { receiver, unread, has_failed: false },

@@ -324,7 +324,8 @@ impl WatchWorker {
     fn deliver(&mut self, key: WatchKey, response: WatchResponse, session: &mut StreamSession) {
         let Some(watched) = self.watches.get_mut(&key) else { return };
         if watched.events.is_full() {
-            (watched.flow, watched.pieces) = (Flow::Paused, Vec::new());
+            watched.flow = Flow::Paused;
+            watched.pieces = Vec::new();
             session.cancel_key(key);
         } else {
             watched.events(response);

@@ -65,7 +65,8 @@ impl PageSieve {
 
 /// The first key, unless the page is empty or the key reaches into an overflow page.
 fn first_key(header: Header, page: &[u8]) -> Option<&[u8]> {
-    let (element, at) = (&page[HEADER_BYTES..], if header.flags == LEAF { 4 } else { 0 });
+    let element = &page[HEADER_BYTES..];
+    let at = if header.flags == LEAF { 4 } else { 0 };
     let key = element.get(u32_at(element, at) as usize..)?.get(..u32_at(element, at + 4) as usize);
     key.filter(|_| header.count > 0)
 }
@@ -88,8 +89,9 @@ mod tests {
         let (_, shape) = fill(Writer::new(Vec::new()).unwrap());
         let (file, _) = fill(Writer::with_shape(Vec::new(), shape).unwrap());
         for piece_bytes in [13, 10_000] {
-            let (mut sieve, mut sifted, mut kept) =
-                (PageSieve::new(|key| matches!(key, [b'k', _])), Vec::new(), 0);
+            let mut sieve = PageSieve::new(|key| matches!(key, [b'k', _]));
+            let mut sifted = Vec::new();
+            let mut kept = 0;
             for piece in file.chunks(piece_bytes) {
                 let pushed = sieve.push(piece, |offset, page| {
                     sifted.resize(offset.try_into().unwrap(), 0);

@@ -20,7 +20,8 @@ pub fn has_hash(len: u64) -> bool {
 /// Compares the hash at the end of a file of this length with the hash of its contents.
 pub fn check_hash(file: impl Read, len: u64) -> Result<()> {
     let mut file = BufReader::with_capacity(1 << 16, file);
-    let (mut sink, mut expected) = (HashingSink::new(io::sink()), [0; 32]);
+    let mut sink = HashingSink::new(io::sink());
+    let mut expected = [0; 32];
     let copied = io::copy(&mut file.by_ref().take(len.saturating_sub(HASH_BYTES)), &mut sink);
     copied.and_then(|_| file.read_exact(&mut expected)).map_err(boltdb::Error::Io)?;
     let found = sink.hash.finish();

@@ -149,7 +149,8 @@ impl Error {
             cause: &'a str,
             index: i64,
         }
-        let (error_code, message) = (self.number as u16, self.number.message());
+        let error_code = self.number as u16;
+        let message = self.number.message();
         let json = Json { error_code, message, cause: &self.cause, index: self.index };
         serde_json::to_string(&json).expect("texts and numbers can be written")
     }

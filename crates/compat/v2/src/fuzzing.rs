@@ -15,7 +15,8 @@ use crate::routes::parse;
 pub fn request(bytes: &[u8]) {
     let mut lines = bytes.splitn(3, |byte| *byte == b'\n');
     let mut line = || lines.next().unwrap_or_default();
-    let (method, uri) = (line(), [b"/v2/keys", line()].concat());
+    let method = line();
+    let uri = [b"/v2/keys", line()].concat();
     let Ok(method) = Method::from_bytes(method) else { return };
     let body = Bytes::copy_from_slice(line());
     let Ok(request) = Request::builder().method(method).uri(uri).body(body) else { return };
@@ -32,7 +33,8 @@ pub fn request(bytes: &[u8]) {
 /// Reads a key, up to the first line end, and its value, as a client of the v3 API may have put them.
 pub fn stored(bytes: &[u8]) {
     let split = bytes.iter().position(|byte| *byte == b'\n').unwrap_or(bytes.len());
-    let (key, value) = (Bytes::copy_from_slice(&bytes[..split]), &bytes[(split + 1).min(bytes.len())..]);
+    let key = Bytes::copy_from_slice(&bytes[..split]);
+    let value = &bytes[(split + 1).min(bytes.len())..];
     let value = Bytes::copy_from_slice(value);
     let kv = KeyValue { key, value, mod_revision: 2, ..KeyValue::default() };
     if let Some(Place::File(path)) = place(&kv.key) {

@@ -76,7 +76,8 @@ impl Listing {
     pub(crate) fn line(mut self) -> Bytes {
         self.entries
             .sort_by(|one, other| by_levels(one.path.as_str().as_bytes(), other.path.as_str().as_bytes()));
-        let (mut line, mut open) = (Vec::with_capacity(self.response_bytes), Vec::<OpenDirectory>::new());
+        let mut line = Vec::with_capacity(self.response_bytes);
+        let mut open = Vec::<OpenDirectory>::new();
         line.extend_from_slice(START);
         for ListedNode { path, dir, json } in self.entries {
             while let Some(complete) = open.pop_if(|directory| directory.path.relative(&path).is_none()) {

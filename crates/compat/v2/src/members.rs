@@ -31,7 +31,8 @@ struct MemberJson<'a> {
 
 impl<'a> From<&'a Listed> for MemberJson<'a> {
     fn from(member: &'a Listed) -> Self {
-        let (peer_urls, client_urls) = (&*member.peer_ur_ls, &*member.client_ur_ls);
+        let peer_urls = &*member.peer_ur_ls;
+        let client_urls = &*member.client_ur_ls;
         Self { id: format!("{:x}", member.id), name: &member.name, peer_urls, client_urls }
     }
 }
@@ -160,7 +161,8 @@ pub(crate) async fn own_stats<M: Member>(member: &M) -> Response<Body> {
         Ok(listed) => listed,
         Err(refusal) => return refuse(&refusal),
     };
-    let (position, activity) = (member.position(), member.activity());
+    let position = member.position();
+    let activity = member.activity();
     let own = listed.iter().find(|listed| listed.id == position.member);
     let started = now() - i64::try_from(activity.uptime.as_nanos()).unwrap_or(i64::MAX);
     let is_leader = position.leader == position.member;
@@ -255,7 +257,8 @@ mod tests {
 
     #[test]
     fn latencies_follow_from_the_buckets() {
-        let (bounds, counts) = (vec![0.001, 0.002, 0.004], vec![0, 3, 1, 0]);
+        let bounds = vec![0.001, 0.002, 0.004];
+        let counts = vec![0, 3, 1, 0];
         let stats = follower(&Peer { id: 1, failures: 2, bounds, counts, sum: 0.008 });
         assert_eq!(stats["counts"], serde_json::json!({ "fail": 2, "success": 4 }));
         let latency = |name| stats["latency"][name].as_f64().unwrap();

@@ -87,7 +87,8 @@ impl Memory {
             Request::RequestPut(put) => {
                 let is_changed = |event: &Event| event.kv.as_ref().is_some_and(|kv| kv.key == put.key);
                 debug_assert!(!events.iter().any(is_changed), "{:?} is written twice", put.key);
-                let (revision, old) = (self.revision + 1, self.keys.get(&put.key).cloned());
+                let revision = self.revision + 1;
+                let old = self.keys.get(&put.key).cloned();
                 let kv = KeyValue {
                     key: put.key.clone(),
                     value: put.value,
@@ -108,7 +109,8 @@ impl Memory {
     /// Runs a transaction. Returns its changes, too.
     pub(crate) fn txn(&mut self, request: TxnRequest) -> (TxnResponse, Vec<Event>) {
         let succeeded = request.compare.iter().all(|compare| self.holds(compare));
-        let (ops, mut events) = (if succeeded { request.success } else { request.failure }, Vec::new());
+        let ops = if succeeded { request.success } else { request.failure };
+        let mut events = Vec::new();
         let responses: Vec<ResponseOp> =
             ops.into_iter().map(|op| ResponseOp { response: self.run(op, &mut events) }).collect();
         if !events.is_empty() {

@@ -81,7 +81,8 @@ pub(crate) struct Stored {
 impl Stored {
     /// The root, which has no key.
     pub(crate) fn root() -> Self {
-        let (path, record) = (NodePath::default(), Record::default());
+        let path = NodePath::default();
+        let record = Record::default();
         Self { path, dir: true, record, created: 0, modified: 0, revision: 0, lease: 0 }
     }
 

@@ -112,7 +112,8 @@ pub(crate) fn occurrences(events: &[KeyEvent]) -> impl Iterator<Item = Occurrenc
 }
 
 fn in_revision(events: &[KeyEvent], revision: i64) -> Vec<Occurrence> {
-    let (mut recorded, mut nodes) = (None, Vec::new());
+    let mut recorded = None;
+    let mut nodes = Vec::new();
     // The key of the last deleted directory. The deletions of its content follow, and belong to it.
     let mut deleted: Option<&Bytes> = None;
     for event in events {

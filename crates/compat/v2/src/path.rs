@@ -185,7 +185,8 @@ mod tests {
     fn the_range_of_a_directory_contains_its_children_and_no_siblings() {
         let directory = NodePath::new("/a");
         let contains = |range: &Range, key: &Bytes| range.0 <= *key && *key < range.1;
-        let (subtree, children) = (directory.subtree(), directory.children());
+        let subtree = directory.subtree();
+        let children = directory.children();
         for name in ["b", "-", "0", "!", "~", "b/c"] {
             let child = NodePath::new(&format!("/a/{name}"));
             for key in [child.file(), child.directory()] {

@@ -34,7 +34,8 @@ impl Interest {
     /// Whether a change may concern the client. The deletion of a directory above the node concerns it only if
     /// the node existed.
     pub(crate) fn includes(&self, occurrence: &Occurrence) -> bool {
-        let (path, changed) = (&self.path, &occurrence.path);
+        let path = &self.path;
+        let changed = &occurrence.path;
         path == changed
             || (self.recursive && path.shows(changed))
             || (occurrence.deletes_directory() && changed.relative(path).is_some())
@@ -81,7 +82,8 @@ impl RecentChanges {
     pub(crate) fn restart(&self, revision: i64) {
         self.accounts.send_replace(());
         let mut kept = self.kept.lock();
-        let (first, last_id) = (Cursor::at(revision), kept.last_id);
+        let first = Cursor::at(revision);
+        let last_id = kept.last_id;
         let old = std::mem::replace(
             &mut *kept,
             KeptChanges { first, next: first, last_id, ..KeptChanges::default() },
@@ -94,7 +96,8 @@ impl RecentChanges {
 
     /// Keeps the next change, and wakes its waiters.
     pub(crate) fn publish(&self, occurrence: Occurrence) {
-        let (occurrence, mut kept) = (Arc::new(occurrence), self.kept.lock());
+        let occurrence = Arc::new(occurrence);
+        let mut kept = self.kept.lock();
         kept.wake_all(&occurrence);
         kept.next = occurrence.cursor.next();
         kept.path_bytes += occurrence.path.as_str().len();

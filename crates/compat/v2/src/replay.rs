@@ -112,7 +112,8 @@ impl Replay {
         let mut memory = Memory { revision: index, ..Memory::default() };
         let mut waiting = vec![root];
         while let Some(saved) = waiting.pop() {
-            let (path, dir) = (NodePath::new(&saved.path), saved.children.is_some());
+            let path = NodePath::new(&saved.path);
+            let dir = saved.children.is_some();
             if !path.is_root() {
                 let record = Record {
                     value: saved.value.into(),
@@ -139,7 +140,8 @@ impl Replay {
             self.expire(logged.time);
             return Ok(());
         }
-        let (expiration, path) = (logged.expiration, NodePath::new(&logged.path));
+        let expiration = logged.expiration;
+        let path = NodePath::new(&logged.path);
         let Some(operation) = logged.operation() else { return Ok(()) };
         if READ_ONLY.contains(&path.as_str()) && operation != Operation::CreateInOrder {
             return Ok(());
@@ -272,7 +274,8 @@ fn insert(memory: &mut Memory, path: &NodePath, dir: bool, record: Record, modif
     let key = if dir { path.directory() } else { path.file() };
     let value = record.encode_to_vec().into();
     // The layer compares these with 0, which stands for a key that does not exist.
-    let (create_revision, mod_revision) = (1, modified.max(1));
+    let create_revision = 1;
+    let mod_revision = modified.max(1);
     let kv = KeyValue { key: key.clone(), value, create_revision, mod_revision, version: 1, lease: 0 };
     memory.keys.insert(key, kv);
 }

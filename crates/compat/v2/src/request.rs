@@ -87,7 +87,10 @@ impl KeyRequest {
         let recursive = flag("recursive")?;
         // Children are always sorted.
         flag("sorted")?;
-        let (wait, dir, quorum, stream) = (flag("wait")?, flag("dir")?, flag("quorum")?, flag("stream")?);
+        let wait = flag("wait")?;
+        let dir = flag("dir")?;
+        let quorum = flag("quorum")?;
+        let stream = flag("stream")?;
         if wait && method != Method::GET {
             return Err(invalid("\"wait\" can only be used with GET requests"));
         }
@@ -99,7 +102,8 @@ impl KeyRequest {
         let ttl = if has_ttl { number("ttl", Number::InvalidTtl)? } else { None };
         let exists = form.boolean("prevExist").map_err(|()| invalid("invalid value for prevExist"))?;
         let refresh = form.boolean("refresh").map_err(|()| invalid("invalid value for refresh"))?;
-        let (value, refresh) = (text("value"), refresh.unwrap_or_default());
+        let value = text("value");
+        let refresh = refresh.unwrap_or_default();
         if refresh && !value.is_empty() {
             return Err(Error::new(Number::RefreshValue, "A value was provided on a refresh", 0));
         }

@@ -37,7 +37,9 @@ impl Client {
     async fn respond_to(&self, user: &str, request: &str) -> Response<Body> {
         let mut words = request.split(' ');
         let mut word = || words.next().unwrap_or_default();
-        let (method, path, form) = (word(), word(), word());
+        let method = word();
+        let path = word();
+        let form = word();
         let method: Method = method.parse().unwrap();
         let has_body = matches!(method, Method::PUT | Method::POST);
         let query = if has_body { String::new() } else { format!("?{form}") };
@@ -81,7 +83,8 @@ impl Client {
 
     async fn watch_as(&self, user: &str, path: &str, form: &str) -> BoxStream<'static, Bytes> {
         self.started.get_or_init(|| {
-            let (member, service) = (self.member.with_all_permissions(), self.service.clone());
+            let member = self.member.with_all_permissions();
+            let service = self.service.clone();
             tokio::spawn(async move { service.expire_directories(&member).await });
         });
         match self.respond_to(user, &format!("GET {path} wait=true&{form}")).await.into_body() {

@@ -80,7 +80,8 @@ impl View {
         let (revision, answers) = read(member, ranges, consistency).await?;
         let mut view = Self { revision, node: None, is_occupied: false, missing: vec![], file_above: None };
         // One transaction for each level, because a transaction has a limited number of operations.
-        let (mut above, mut exists) = (directory.clone(), is_found(answers.last()));
+        let mut above = directory.clone();
+        let mut exists = is_found(answers.last());
         while let Some(parent) = above.parent().filter(|_| !exists) {
             let ranges = [any(get(above.file()))].into_iter().chain(probe(&parent));
             let ranges = ranges.map(|range| RangeRequest { revision, ..range }).collect();
@@ -90,7 +91,8 @@ impl View {
             } else {
                 view.missing.push(above);
             }
-            (above, exists) = (parent, is_found(found.get(1)));
+            above = parent;
+            exists = is_found(found.get(1));
         }
         view.missing.reverse();
         if let (Some(path), [file, dir, low, high, ..]) = (path, &answers[..]) {
@@ -198,7 +200,8 @@ async fn find<M: Keyspace>(
     wanted: &KeyRequest,
     consistency: Consistency,
 ) -> Result<(i64, Lookup), Refusal> {
-    let (path, now) = (&wanted.path, now());
+    let path = &wanted.path;
+    let now = now();
     let keys_after =
         |children: i64| if wanted.recursive { PAGE_KEYS } else { KEYS_PER_CHILD * children.max(1) };
     let first = page(member, path.subtree(), 0, keys_after(4));

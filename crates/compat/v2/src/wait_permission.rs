@@ -49,7 +49,8 @@ impl WaitPermission {
         permitted: Permitted,
         interest: &Interest,
     ) -> Result<Self, Refusal> {
-        let (rule_changes, [file, directory]) = (member.rule_changes(), ranges(interest));
+        let rule_changes = member.rule_changes();
+        let [file, directory] = ranges(interest);
         let sees_directory = may_read(member, directory).await?;
         let sees_file = may_read(member, file).await?;
         let permission =

@@ -52,7 +52,8 @@ pub(crate) async fn watch<M: Member>(
             probed => _ = probed?,
         }
     }
-    let (cursor, found) = (Cursor::at(first), VecDeque::new());
+    let cursor = Cursor::at(first);
+    let found = VecDeque::new();
     let waiter = Waiter { member, recent_changes, interest, permission, cursor, found };
     let lines = unfold(waiter, async |mut waiter| Some((waiter.next_line().await.ok()?, waiter)));
     Ok((current, lines.boxed()))
@@ -135,7 +136,8 @@ impl<M: Member> Waiter<M> {
 
     /// The response for a change; `None` if the client is not told.
     async fn line(&self, occurrence: &Occurrence) -> Result<Option<Bytes>, Refusal> {
-        let (path, revision) = (&occurrence.path, occurrence.cursor.revision);
+        let path = &occurrence.path;
+        let revision = occurrence.cursor.revision;
         let mut visible = occurrence.effects;
         if *path == self.interest.path {
             visible.file = visible.file.filter(|_| self.permission.sees_file);
@@ -196,8 +198,8 @@ impl<M: Member> Waiter<M> {
 
     /// Whether the awaited node existed at a revision. If the revision is compacted, it may have.
     async fn existed(&self, revision: i64) -> Result<bool, Refusal> {
-        let (path, WaitPermission { sees_file, sees_directory, .. }) =
-            (&self.interest.path, &self.permission);
+        let path = &self.interest.path;
+        let WaitPermission { sees_file, sees_directory, .. } = &self.permission;
         for (key, is_visible) in [(path.file(), *sees_file), (path.directory(), *sees_directory)] {
             match exists(&self.member, key, revision).await {
                 Ok(true) if is_visible => return Ok(true),

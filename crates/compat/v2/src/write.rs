@@ -288,7 +288,8 @@ impl Plan {
             None if self.dir => success.push(delete(self.path.subtree())),
             None => success.push(delete((self.path.file(), Bytes::new()))),
         }
-        let (action, name) = (self.action.into(), self.path.name().to_owned());
+        let action = self.action.into();
+        let name = self.path.name().to_owned();
         success.push(put(self.directory.event(), &Change { action, name, refresh: self.refresh }, 0));
         TxnRequest { compare, success, failure: Vec::new() }
     }
@@ -300,7 +301,8 @@ impl Plan {
         let node = match self.record {
             Some(record) => {
                 let created = if record.created == 0 { revision } else { record.created };
-                let (path, dir) = (self.path, self.dir);
+                let path = self.path;
+                let dir = self.dir;
                 Stored { path, dir, record, created, modified: revision, revision, lease: 0 }.view(now)
             }
             None => removed(&self.path, self.action, self.dir, revision, created),

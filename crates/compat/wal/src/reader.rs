@@ -45,7 +45,8 @@ impl Open {
             return Ok(false);
         }
         let mut offset = place.offset + raw.frame_len();
-        let (mut has_entry, mut is_synced) = (kind == Some(record::ENTRY), false);
+        let mut has_entry = kind == Some(record::ENTRY);
+        let mut is_synced = false;
         let failed = |source| Error::Io { path: place.file.clone(), source };
         while let Next::Record(framed, raw) = frame::next(&mut self.file, offset, self.len).map_err(failed)? {
             if is_synced {

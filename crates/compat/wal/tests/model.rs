@@ -53,7 +53,8 @@ impl Model {
 }
 
 fn write(steps: &[Step]) -> (Writer, Model) {
-    let (mut writer, mut model) = (Writer::default(), Model::default());
+    let mut writer = Writer::default();
+    let mut model = Model::default();
     let metadata = || Record::Metadata("mine".into());
     writer.cut();
     writer.add(&metadata());

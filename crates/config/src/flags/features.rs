@@ -85,13 +85,15 @@ fn asked(value: &str) -> Result<BTreeMap<&'static str, bool>, String> {
     let mut words = Vec::new();
     for gate in value.split(',').map(str::trim).filter(|gate| !gate.is_empty()) {
         let (name, value) = gate.split_once('=').ok_or_else(|| format!("missing bool value for {gate}"))?;
-        let (name, value) = (name.trim(), value.trim());
+        let name = name.trim();
+        let value = value.trim();
         let on = boolean(value).map_err(|why| format!("invalid value {value:?} of {name}: {why}"))?;
         words.push((name, on));
     }
     // Gates with their own name are processed last, and override the others.
     words.sort_by_key(|(name, _)| !ALL.iter().any(|(all, _)| all.eq_ignore_ascii_case(name)));
-    let (features, mut asked) = (features(&Config::default()), BTreeMap::new());
+    let features = features(&Config::default());
+    let mut asked = BTreeMap::new();
     for (word, on) in words {
         let stage = ALL.iter().find(|(all, _)| all.eq_ignore_ascii_case(word)).map(|(_, stage)| *stage);
         let is_meant =

@@ -167,7 +167,8 @@ fn contents(text: &str) -> Result<Contents, String> {
     let keys = parse(text)?;
     let mut found = Found::default();
     found.search(&keys, &mut Vec::new())?;
-    let (mut config, mut given) = (Config::default(), Given::default());
+    let mut config = Config::default();
+    let mut given = Given::default();
     // The table has old names first, so that current names override them.
     for flag in all_flags() {
         for (_, path, node) in found.flags.iter().filter(|(found, ..)| found.name == flag.name) {

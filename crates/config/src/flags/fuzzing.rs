@@ -9,7 +9,8 @@ use crate::url::Url;
 /// parsed as a duration and as a URL.
 pub fn flags(bytes: &[u8]) {
     let text = String::from_utf8_lossy(bytes);
-    let (mut args, mut environment) = (Vec::new(), Vec::new());
+    let mut args = Vec::new();
+    let mut environment = Vec::new();
     for word in text.lines() {
         match word.split_once('=') {
             Some((name, value)) if name.starts_with("ETCD_") => {

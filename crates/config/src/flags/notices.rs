@@ -136,7 +136,8 @@ mod tests {
         let file = Arc::new(tempfile::tempfile().unwrap());
         let subscriber = tracing_subscriber::fmt().with_ansi(false).with_writer(Arc::clone(&file)).finish();
         tracing::subscriber::with_default(subscriber, || notices.log());
-        let (mut written, mut log) = (&*file, String::new());
+        let mut written = &*file;
+        let mut log = String::new();
         written.rewind().unwrap();
         written.read_to_string(&mut log).unwrap();
         log

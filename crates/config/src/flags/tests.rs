@@ -192,7 +192,8 @@ fn a_member_keeps_a_data_directory_whose_name_has_white_space() {
     let dir = tempfile::tempdir().unwrap();
     let stem = format!("{}/a", dir.path().display());
     for (variable, suffix) in [("ETCD_DATA_DIR", ""), ("ETCD_NAME", ".etcd")] {
-        let (clean, literal) = (format!("{stem}{suffix}"), format!("{stem}\r{suffix}"));
+        let clean = format!("{stem}{suffix}");
+        let literal = format!("{stem}\r{suffix}");
         let chosen = || run(&[], &[(variable, &format!("{stem}\r"))]).map(|config| config.data_dir);
         std::fs::create_dir(&clean).unwrap();
         assert_eq!(chosen().unwrap(), PathBuf::from(&clean));
@@ -355,7 +356,8 @@ fn old_flag_names_are_accepted() {
 
 #[test]
 fn members_on_all_addresses_advertise_the_default_host() {
-    let (default, host) = (Config::default(), IpAddr::from([10, 1, 2, 3]));
+    let default = Config::default();
+    let host = IpAddr::from([10, 1, 2, 3]);
     let mut config = Config { listen_peer_urls: vec!["http://0.0.0.0:1380".to_owned()], ..Config::default() };
     assert!(advertise_by_default(&mut config, &default, host));
     assert_eq!(config.initial_advertise_peer_urls, ["http://10.1.2.3:1380"]);

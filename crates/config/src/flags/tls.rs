@@ -22,13 +22,15 @@ fn cipher_suites(config: &mut Config, value: &str) -> Result<(), String> {
 
 fn min_version(config: &mut Config, value: &str) -> Result<(), String> {
     let version = version(value, Version::Tls12)?;
-    (config.client_tls.settings.min_version, config.peer_tls.settings.min_version) = (version, version);
+    config.client_tls.settings.min_version = version;
+    config.peer_tls.settings.min_version = version;
     Ok(())
 }
 
 fn max_version(config: &mut Config, value: &str) -> Result<(), String> {
     let version = version(value, Version::Tls13)?;
-    (config.client_tls.settings.max_version, config.peer_tls.settings.max_version) = (version, version);
+    config.client_tls.settings.max_version = version;
+    config.peer_tls.settings.max_version = version;
     Ok(())
 }
 

@@ -132,7 +132,8 @@ impl Rotated {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 renamed => renamed?,
             }
-            let (path, old_bytes_max) = (self.path.clone(), self.old_bytes_max);
+            let path = self.path.clone();
+            let old_bytes_max = self.old_bytes_max;
             *self = Self { old_bytes_max, ..Self::open_with_mode(path.clone(), self.rotation, self.mode)? };
             // If this fails, too many files remain, and the next rotation tries again.
             drop(std::thread::Builder::new().spawn(move || drop(tidy(&path, rotation, old_bytes_max))));
@@ -181,7 +182,8 @@ fn tidy(path: &Path, rotation: LogRotation, bytes_max: u64) -> io::Result<()> {
     static TIDYING: Mutex<()> = Mutex::new(());
     let _alone = TIDYING.lock();
     let (before, after) = around(path);
-    let (before, after) = (before.to_string_lossy(), after.to_string_lossy());
+    let before = before.to_string_lossy();
+    let after = after.to_string_lossy();
     let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
     let mut files = Vec::new();
     for entry in fs::read_dir(dir)? {

@@ -114,11 +114,14 @@ mod tests {
             let queue = LineQueue::start(Output::Stream(Box::new(writer)), LogFormat::Json).unwrap();
             (1..=count).for_each(|n| queue.push(Level::INFO, format!("{n:0$}\n", LINE_BYTES - 1).into()));
             queue.flush(Duration::from_millis(1));
-            let (mut lines, mut last, mut reported) = (BufReader::new(reader).lines(), 0, 0);
+            let mut lines = BufReader::new(reader).lines();
+            let mut last = 0;
+            let mut reported = 0;
             while last < count as u64 {
                 let line: serde_json::Value = serde_json::from_str(&lines.next().unwrap().unwrap()).unwrap();
                 if let Some(missing) = line["dropped-lines"].as_u64() {
-                    (last, reported) = (last + missing, reported + missing);
+                    last += missing;
+                    reported += missing;
                     assert!(last < count as u64, "the newest line stays");
                 } else {
                     last += 1;

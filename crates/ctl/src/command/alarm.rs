@@ -31,9 +31,11 @@ async fn disarm(invocation: Invocation) -> Result {
     let force = invocation.parsed.on("force");
     let (session, client) = invocation.connect().await?;
     let disarmed = async {
-        let (mut alarms, mut has_fence) = (Vec::new(), false);
+        let mut alarms = Vec::new();
+        let mut has_fence = false;
         for raised in client.alarms().await?.alarms {
-            let (member, alarm) = (MemberId::new(raised.member_id), raised.alarm());
+            let member = MemberId::new(raised.member_id);
+            let alarm = raised.alarm();
             match Fence::of(&raised) {
                 None => alarms.extend(client.disarm(member, alarm).await?.alarms),
                 Some(_) if force => alarms.extend(client.force_disarm(member, alarm).await?.alarms),

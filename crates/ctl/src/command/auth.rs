@@ -57,7 +57,8 @@ async fn is_root_password(session: &Session, client: &Client, password: &str) ->
     if !session.within(client.auth_status()).await?.enabled {
         return Ok(false);
     }
-    let (globals, root) = (&session.globals, ("root".to_owned(), password.to_owned()));
+    let globals = &session.globals;
+    let root = ("root".to_owned(), password.to_owned());
     Ok(globals.connect_as(globals.endpoints().await?, globals.tls()?, Some(root)).await.is_ok())
 }
 

@@ -87,7 +87,8 @@ fn temp_dir(parsed: &Parsed, default: PathBuf) -> PathBuf {
 /// Opens the backup to read it, with a temporary directory of its own. That directory has plain data, and is deleted
 /// even if a signal ends the command while a thread still works there.
 fn open(parsed: &Parsed, default_temp_dir: PathBuf) -> Result<(ScratchDir, Backup)> {
-    let (keys, store) = (keys(parsed)?, Store::open(location(parsed)?)?);
+    let keys = keys(parsed)?;
+    let store = Store::open(location(parsed)?)?;
     let parent = temp_dir(parsed, default_temp_dir);
     let directory = ScratchDir::create(&parent).map_err(|error| {
         Failure::error(format!(
@@ -106,7 +107,8 @@ async fn with_progress<T>(
     signals: &mut Signals,
     call: impl Future<Output = backup::Result<T>>,
 ) -> Result<T> {
-    let (mut call, mut shown) = (pin!(call), Progress::logged("reading the backup"));
+    let mut call = pin!(call);
+    let mut shown = Progress::logged("reading the backup");
     let result = loop {
         tokio::select! {
             result = &mut call => break result.map_err(Failure::from),

@@ -46,7 +46,8 @@ pub(super) fn request(parsed: &Parsed) -> Result<Delete> {
             ));
         }
     };
-    let (prefix, from_key) = (parsed.on("prefix"), parsed.on("from-key"));
+    let prefix = parsed.on("prefix");
+    let from_key = parsed.on("from-key");
     get::exclude(prefix && from_key, "--prefix", "--from-key")?;
     let mut delete = Delete::new(key.clone());
     if let Some(end) = range_end {

@@ -50,7 +50,8 @@ async fn observe(invocation: Invocation) -> Result {
 }
 
 async fn campaign(invocation: Invocation) -> Result {
-    let (name, proposal) = (invocation.args()[0].clone(), invocation.args()[1].clone());
+    let name = invocation.args()[0].clone();
+    let proposal = invocation.args()[1].clone();
     let (session, client) = invocation.connect().await?;
     let cluster = AnyMember { session: &session, client: &client };
     let election = cluster.open_session(TTL_SECONDS).await?;

@@ -116,7 +116,8 @@ fn active_alarms(response: &AlarmResponse) -> Option<String> {
 
 async fn status(invocation: Invocation) -> Result {
     let (session, parsed) = invocation.session()?;
-    let (mut found, mut builds) = (Vec::new(), Vec::new());
+    let mut found = Vec::new();
+    let mut builds = Vec::new();
     let mut failed = false;
     for endpoint in endpoints(&session, parsed.on("cluster")).await? {
         let client = session.globals.connect_to(vec![endpoint.clone()]).await?;

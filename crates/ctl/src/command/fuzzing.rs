@@ -29,8 +29,8 @@ pub fn line(bytes: &[u8]) {
 /// Parses the input of `import`, and exports the same bytes as a key and a value, which must come back.
 pub fn import(bytes: &[u8]) {
     drop(json::read(bytes, &mut |_| Ok(())));
-    let (exported, mut found) =
-        (json::start(bytes, 1) + &json::line(bytes, bytes, true) + json::END, Vec::new());
+    let exported = json::start(bytes, 1) + &json::line(bytes, bytes, true) + json::END;
+    let mut found = Vec::new();
     let mut add = |entry| {
         found.push(entry);
         Ok(())

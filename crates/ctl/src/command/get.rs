@@ -115,7 +115,8 @@ pub(super) fn request(parsed: &Parsed) -> Result<Get> {
             "get command needs one argument as key and an optional argument as range_end",
         ));
     };
-    let (prefix, from_key) = (parsed.on("prefix"), parsed.on("from-key"));
+    let prefix = parsed.on("prefix");
+    let from_key = parsed.on("from-key");
     exclude(prefix && from_key, "--prefix", "--from-key")?;
     exclude(parsed.on("keys-only") && parsed.on("count-only"), "--keys-only", "--count-only")?;
 
@@ -164,7 +165,8 @@ fn positive(parsed: &Parsed, name: &str) -> i64 {
 }
 
 fn sorted(get: Get, parsed: &Parsed) -> Result<Get> {
-    let (order, target) = (parsed.get("order").unwrap_or(""), parsed.get("sort-by").unwrap_or(""));
+    let order = parsed.get("order").unwrap_or("");
+    let target = parsed.get("sort-by").unwrap_or("");
     let wanted = match order.to_ascii_uppercase().as_str() {
         "" => SortOrder::None,
         "ASCEND" => SortOrder::Ascend,

@@ -40,7 +40,8 @@ async fn lock(invocation: Invocation) -> Result {
     let Some((name, command)) = invocation.args().split_first() else {
         return Err(Failure::bad_args("lock takes a lock name argument and an optional command to execute"));
     };
-    let (name, command) = (name.clone(), command.to_vec());
+    let name = name.clone();
+    let command = command.to_vec();
     let ttl = if invocation.parsed.is_set("ttl") { invocation.parsed.int("ttl") } else { 10 };
     let (session, client) = invocation.connect().await?;
     let cluster = AnyMember { session: &session, client: &client };

@@ -34,7 +34,9 @@ async fn run(invocation: Invocation) -> Result {
         |kv: &KeyValue| end_of_level(&kv.key, prefix.len(), &separator).map(|end| kv.key.slice(..end));
     let RangeOptions { key, range_end, .. } = RangeOptions::prefix(prefix.clone());
     let mut from = Some(if key.is_empty() { vec![0] } else { key.into() });
-    let (mut limit, mut is_etcd, mut is_first) = (SMALL, None, true);
+    let mut limit = SMALL;
+    let mut is_etcd = None;
+    let mut is_first = true;
     while let Some(first) = from.take() {
         // The current revision is the cheapest, and no compaction interrupts it.
         let get = client.get(first).range_end(range_end.clone()).keys_only();
@@ -43,13 +45,17 @@ async fn run(invocation: Invocation) -> Result {
         from = page.kvs.last().filter(|_| page.more).map(|last| [&last.key[..], &[0]].concat());
         let mut groups =
             page.kvs.chunk_by(|a, b| level(a).is_some_and(|name| b.key.starts_with(&name))).peekable();
-        let (mut text, mut last_keys, mut skipped) = (String::new(), 0, 0);
+        let mut text = String::new();
+        let mut last_keys = 0;
+        let mut skipped = 0;
         while let Some(group) = groups.next() {
-            let (level, mut keys) = (level(&group[0]), group.len());
+            let level = level(&group[0]);
+            let mut keys = group.len();
             if let Some(level) = level.as_ref().filter(|_| groups.peek().is_none() && page.more) {
                 let counted = session.within(client.get(level.clone()).prefix().count_only()).await?;
                 keys = usize::try_from(counted.count).unwrap_or_default();
-                (last_keys, skipped) = (keys, keys.saturating_sub(group.len()));
+                last_keys = keys;
+                skipped = keys.saturating_sub(group.len());
                 let behind = RangeOptions::prefix(level.clone()).range_end;
                 from = (behind != range_end).then(|| behind.into());
             }

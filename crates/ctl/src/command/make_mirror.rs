@@ -102,7 +102,8 @@ async fn run(invocation: Invocation) -> Result {
     let destination = Destination::new(client, &plan, &tally);
     let ended = shown(&tally, mirror(&source, &destination, &plan)).await;
     if tally.revision.get() > 0 {
-        let (reached, to) = (tally.revision.get(), &plan.dest_prefix);
+        let reached = tally.revision.get();
+        let to = &plan.dest_prefix;
         let renaming = match to.is_empty() {
             true => "--no-dest-prefix".to_owned(),
             false => format!("--dest-prefix {}", shell_word(to)),
@@ -163,7 +164,8 @@ async fn mirror(source: &Client, destination: &Destination<'_>, plan: &MirrorPla
 impl MirrorPlan {
     fn new(parsed: &Parsed) -> Result<Self> {
         let text = |name| parsed.get(name).unwrap_or_default().to_owned();
-        let (prefix, mut dest_prefix) = (text("prefix"), text("dest-prefix"));
+        let prefix = text("prefix");
+        let mut dest_prefix = text("dest-prefix");
         let removed = parsed.on("no-dest-prefix");
         get::exclude(removed && !dest_prefix.is_empty(), "--dest-prefix", "--no-dest-prefix")?;
         // An empty store is at revision 1, so `--rev 1` means that all keys are copied.

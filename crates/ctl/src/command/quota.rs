@@ -96,7 +96,8 @@ async fn remove(invocation: Invocation) -> Result {
     let [prefix] = invocation.args() else {
         return Err(Failure::bad_args("quota remove command needs a prefix"));
     };
-    let (prefix, name) = (prefix.clone(), name(&invocation));
+    let prefix = prefix.clone();
+    let name = name(&invocation);
     let (session, client) = invocation.connect().await?;
     let response = session.within(client.remove_quota(prefix)).await?;
     session.print(&Answer::AccessChanged(response.header.as_ref(), &format!("Quota of {name} removed")))

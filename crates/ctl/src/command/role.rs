@@ -87,7 +87,8 @@ async fn grant(invocation: Invocation) -> Result {
             "role grant command requires role name, permission type, and key [endkey] as its argument",
         ));
     }
-    let (role, access) = (invocation.text(0), invocation.text(1));
+    let role = invocation.text(0);
+    let access = invocation.text(1);
     let perm_type = match access.to_uppercase().as_str() {
         "READ" => Type::Read,
         "WRITE" => Type::Write,
@@ -123,7 +124,8 @@ async fn revoke(invocation: Invocation) -> Result {
 
 /// The key and range end for the given arguments and flags; the range end is empty for a single key.
 fn range(args: &[Vec<u8>], parsed: &Parsed) -> Result<(Vec<u8>, Vec<u8>)> {
-    let (prefix, from_key) = (parsed.on("prefix"), parsed.on("from-key"));
+    let prefix = parsed.on("prefix");
+    let from_key = parsed.on("from-key");
     let key = args[0].clone();
     if prefix && from_key && (args.len() == 1 || key.is_empty()) {
         return Err(Failure::bad_args("--from-key and --prefix flags are mutually exclusive"));

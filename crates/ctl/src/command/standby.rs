@@ -166,7 +166,8 @@ fn print(session: &Session, response: &StandbyChangeResponse, texts: [&str; 2]) 
 }
 
 async fn promote(invocation: Invocation) -> Result {
-    let (force, ignore_watchers) = (invocation.parsed.on("force"), invocation.parsed.on("ignore-watchers"));
+    let force = invocation.parsed.on("force");
+    let ignore_watchers = invocation.parsed.on("ignore-watchers");
     let (session, client) = connect(invocation, "promote").await?;
     let mut obstacles = vec!["unknown".to_owned()];
     if force {

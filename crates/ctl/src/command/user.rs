@@ -141,7 +141,8 @@ async fn grant(invocation: Invocation) -> Result {
         let text = "user grant command requires user name and role name as its argument";
         return Err(Failure::bad_args(text));
     }
-    let (user, role) = (invocation.text(0), invocation.text(1));
+    let user = invocation.text(0);
+    let role = invocation.text(1);
     let (session, client) = invocation.connect().await?;
     let response = client.user_grant_role(&user, &role).await?;
     let text = format!("Role {role} is granted to user {user}");
@@ -153,7 +154,8 @@ async fn revoke(invocation: Invocation) -> Result {
         let text = "user revoke-role requires user name and role name as its argument";
         return Err(Failure::bad_args(text));
     }
-    let (user, role) = (invocation.text(0), invocation.text(1));
+    let user = invocation.text(0);
+    let role = invocation.text(1);
     let (session, client) = invocation.connect().await?;
     let response = client.user_revoke_role(&user, &role).await?;
     let text = format!("Role {role} is revoked from user {user}");

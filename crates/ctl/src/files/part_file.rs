@@ -53,7 +53,8 @@ impl PartFile {
 fn could_not(what: &str, call: &str, files: &[&Path], error: &io::Error) -> Failure {
     let name =
         |between: &str| files.iter().map(|file| file.display().to_string()).collect::<Vec<_>>().join(between);
-    let (told, failed) = (name(" to "), name(" "));
+    let told = name(" to ");
+    let failed = name(" ");
     Failure::interrupted(format!("could not {what} {told} ({call} {failed}: {})", go::os_error(error)))
 }
 

@@ -122,7 +122,8 @@ fn role(out: &mut Vec<u8>, name: &str, response: &AuthRoleGetResponse) {
 }
 
 fn range(permission: &Permission) -> Vec<u8> {
-    let (key, end) = (&permission.key, &permission.range_end);
+    let key = &permission.key;
+    let end = &permission.range_end;
     let mut text = b"\t".to_vec();
     if end.is_empty() {
         text.extend_from_slice(key);
@@ -251,7 +252,8 @@ pub(super) fn member_row(member: &Member) -> Vec<String> {
 
 pub(super) fn status_row((endpoint, status): &(String, StatusResponse)) -> Vec<String> {
     let bytes = |count: i64| u64::try_from(count).unwrap_or(0);
-    let (size, in_use) = (bytes(status.db_size), bytes(status.db_size_in_use));
+    let size = bytes(status.db_size);
+    let in_use = bytes(status.db_size_in_use);
     // etcdctl divides by zero if a server reports no size.
     let free = 100_i128 - (i128::from(in_use) * 100).checked_div(i128::from(size)).unwrap_or(100);
     let downgrade = status.downgrade_info.clone().unwrap_or_default();

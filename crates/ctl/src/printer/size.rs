@@ -31,7 +31,8 @@ fn in_units(bytes: u64, step: u128, units: &[&str]) -> String {
         format!("{}.{} {}", tenths / 10, tenths % 10, units[unit])
     } else {
         // Rounds half to even, as Go does when it prints a float without decimals.
-        let (whole, rest) = (tenths / 10, tenths % 10);
+        let whole = tenths / 10;
+        let rest = tenths % 10;
         let up = rest > 5 || (rest == 5 && whole % 2 == 1);
         format!("{} {}", whole + u128::from(up), units[unit])
     }

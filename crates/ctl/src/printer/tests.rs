@@ -263,7 +263,8 @@ fn member_changes() {
 
 #[test]
 fn move_leader() {
-    let (from, to) = (MemberId::new(0x1f), MemberId::new(0x8e9e_05c5_2164_694d));
+    let from = MemberId::new(0x1f);
+    let to = MemberId::new(0x8e9e_05c5_2164_694d);
     let response = MoveLeaderResponse::default();
     check("move_leader", &Answer::MoveLeader { response: &response, from, to });
 }

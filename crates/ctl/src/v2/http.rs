@@ -219,7 +219,8 @@ mod tests {
         let port = listener.local_addr().unwrap().port();
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
-                let (mut stream, mut line) = (BufReader::new(stream), String::new());
+                let mut stream = BufReader::new(stream);
+                let mut line = String::new();
                 while line != "\r\n" {
                     line.clear();
                     stream.read_line(&mut line).await.unwrap();

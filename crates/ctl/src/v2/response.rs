@@ -44,7 +44,8 @@ impl Response {
     }
 
     pub(super) fn print(&self, output: Output) -> Result {
-        let (node, prev) = (&self.node, self.prev_node.as_ref().map_or("", |prev| &prev.value));
+        let node = &self.node;
+        let prev = self.prev_node.as_ref().map_or("", |prev| &prev.value);
         let is_deletion = self.action == "delete";
         let text = match output {
             Output::Simple if is_deletion => format!("PrevNode.Value: {prev}"),

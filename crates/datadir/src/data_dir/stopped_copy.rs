@@ -76,7 +76,8 @@ fn copy(from: &Path, to: &Path, is_wanted: &dyn Fn(&Path) -> bool) -> Result<()>
     let list = || Error::io(format!("list {}", from.display()));
     for entry in fs::read_dir(from).map_err(list())? {
         let entry = entry.map_err(list())?;
-        let (source, target) = (entry.path(), to.join(entry.file_name()));
+        let source = entry.path();
+        let target = to.join(entry.file_name());
         if !is_wanted(&source) {
             continue;
         }

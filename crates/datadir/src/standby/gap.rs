@@ -72,8 +72,10 @@ impl Survivors {
         let first = own.revision() + 1;
         let taken = self.changed.values().filter(|(_, kv)| kv.mod_revision == first);
         let mut sub = taken.map(|(sub, _)| sub.saturating_add(1)).max().unwrap_or(0);
-        let (mut changes, mut options) = (Vec::new(), RangeOptions::new("\0", "\0"));
-        (options.limit, options.keys_only) = (PAGE_KEYS, true);
+        let mut changes = Vec::new();
+        let mut options = RangeOptions::new("\0", "\0");
+        options.limit = PAGE_KEYS;
+        options.keys_only = true;
         loop {
             let page = own.range(&options)?;
             for kv in page.kvs {
@@ -115,12 +117,15 @@ pub fn gap(
 ) -> Result<std::result::Result<(Gap, OutdatedKeys), GapError>> {
     let reader = Reader::new(snapshot)?;
     let compacted = reader.bucket(META)?.map(|meta| meta.get(SCHEDULED_COMPACT_REV)).transpose()?.flatten();
-    let (mut gap, mut outdated) = (Gap::default(), OutdatedKeys::default());
-    (gap.after, gap.revision) = (own.revision(), compacted.and_then(|at| place(&at)).map_or(0, |at| at.0));
+    let mut gap = Gap::default();
+    let mut outdated = OutdatedKeys::default();
+    gap.after = own.revision();
+    gap.revision = compacted.and_then(|at| place(&at)).map_or(0, |at| at.0);
     if gap.revision <= gap.after {
         return Ok(Ok((gap, outdated)));
     }
-    let (mut survivors, mut is_raised) = (Survivors::default(), false);
+    let mut survivors = Survivors::default();
+    let mut is_raised = false;
     import::each(&reader, KEY, |record| {
         let (mod_revision, sub) = place(record.key).ok_or(boltdb::Error::Invalid)?;
         if record.value.is_empty() {

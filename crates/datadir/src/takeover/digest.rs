@@ -21,7 +21,8 @@ pub(super) fn of(
     v2: &v2::Replay,
 ) -> Result<BTreeMap<String, u64>> {
     let table = |table| {
-        let (mut hash, mut records) = (0, backend.scan(table, &[], None)?);
+        let mut hash = 0;
+        let mut records = backend.scan(table, &[], None)?;
         while let Some((key, value)) = records.next()? {
             hash = append(append(hash, key), &comparable(table, value));
         }

@@ -19,7 +19,8 @@ pub(crate) fn read(source: &mut impl BufRead) -> io::Result<Option<Entry>> {
     let mut length = [0; 4];
     source.read_exact(&mut length)?;
     // The buffer grows with the bytes that exist, not with a damaged length.
-    let (length, mut encoded) = (u64::from(u32::from_be_bytes(length)), Vec::new());
+    let length = u64::from(u32::from_be_bytes(length));
+    let mut encoded = Vec::new();
     if source.take(length).read_to_end(&mut encoded)? as u64 != length {
         return Err(io::ErrorKind::UnexpectedEof.into());
     }

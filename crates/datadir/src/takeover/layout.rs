@@ -273,7 +273,8 @@ impl Layout {
             if let Some(wal_dir) = &self.wal_dir {
                 replace_log(&member, wal_dir, record)?;
             }
-            let (snap, hidden) = (member.join("snap"), member.join(HIDDEN_SNAP));
+            let snap = member.join("snap");
+            let hidden = member.join(HIDDEN_SNAP);
             if hidden.is_dir() {
                 exchange(&snap, &hidden)?;
             }
@@ -372,7 +373,8 @@ mod tests {
         }
         write(&dir.join("wal/0.wal"), "old");
         write(&dir.join("wal/log/CURRENT"), "old");
-        let (log_end, members) = ((2, 9), Vec::new());
+        let log_end = (2, 9);
+        let members = Vec::new();
         let record =
             Record { attempt: 7, target, member_id: 1, cluster_id: 2, new_cluster_id: 2, log_end, members };
         Layout::seal(&work.join("member"), &record).unwrap();

@@ -70,7 +70,8 @@ pub(crate) fn encode(mark: Mark, number: u64, tx: &WriteTx) -> Vec<u8> {
 
 /// The batches after the one with the number `flushed` and the offset of the next record, or the reason why some are missing.
 pub(crate) fn unflushed(file: &[u8], mark: Mark, flushed: u64) -> Result<(Vec<WriteTx>, usize), String> {
-    let (mut batches, mut end) = (Vec::new(), FIRST_RECORD);
+    let mut batches = Vec::new();
+    let mut end = FIRST_RECORD;
     for at in memchr::memchr_iter(mark[0], file) {
         let Some((number, changes)) = file[at..].strip_prefix(&mark).and_then(intact) else { continue };
         let last = flushed + batches.len() as u64;
@@ -93,8 +94,10 @@ pub(crate) fn unflushed(file: &[u8], mark: Mark, flushed: u64) -> Result<(Vec<Wr
 
 /// The number and the changes of the record whose mark precedes `bytes`.
 fn intact(mut bytes: &[u8]) -> Option<(u64, &[u8])> {
-    let (checksum, checked) = (bytes.try_get_u32().ok()?, bytes);
-    let (number, length) = (bytes.try_get_u64().ok()?, bytes.try_get_u64().ok()?);
+    let checksum = bytes.try_get_u32().ok()?;
+    let checked = bytes;
+    let number = bytes.try_get_u64().ok()?;
+    let length = bytes.try_get_u64().ok()?;
     let changes = bytes.get(..usize::try_from(length).ok()?)?;
     (crc32c::crc32c(&checked[..16 + changes.len()]) == checksum).then_some((number, changes))
 }
@@ -106,7 +109,9 @@ pub(crate) fn decode(mut changes: &[u8]) -> Option<WriteTx> {
             let length = changes.try_get_u32().ok()? as usize;
             changes.split_off(..length)
         };
-        let (name, key, rest) = (field()?, field()?, field()?);
+        let name = field()?;
+        let key = field()?;
+        let rest = field()?;
         let table = Table::ALL.into_iter().find(|table| table.name().as_bytes() == name)?;
         match kind {
             0 => tx.put(table, key, rest),
@@ -123,7 +128,8 @@ mod tests {
 
     #[test]
     fn without_a_receipt_only_the_last_record_may_be_damaged() {
-        let (mark, mut tx) = (*b"the mark", WriteTx::new());
+        let mark = *b"the mark";
+        let mut tx = WriteTx::new();
         tx.put(Table::Rev, b"key", b"value");
         // Records 2 and 3 remain from before the flush of commit 4.
         let file = [5, 6, 7, 2, 3].map(|number| encode(mark, number, &tx)).concat();
@@ -163,7 +169,8 @@ mod tests {
         for (size, last) in
             [0, 300, 1500].into_iter().flat_map(|size| (101..108).map(move |last| (size, last)))
         {
-            let (before, after) = (journal(size, last - 1, last - 2).0, journal(size, last, last - 1).0);
+            let before = journal(size, last - 1, last - 2).0;
+            let after = journal(size, last, last - 1).0;
             let changed: Vec<_> = (0..after.len()).filter(|at| before[*at] != after[*at]).collect();
             let check = |written: &[usize]| {
                 let mut torn = before.clone();
@@ -190,7 +197,8 @@ mod tests {
     fn damage_is_refused_if_it_hits_a_commit_up_to_the_receipt() {
         // After a power failure, the receipt may be one commit behind.
         for synced in [139, 140] {
-            let ((file, end), synced_end) = (journal(200, 140, synced), journal(200, synced, synced).1);
+            let (file, end) = journal(200, 140, synced);
+            let synced_end = journal(200, synced, synced).1;
             for (bytes, fill) in [(97, 0xaa), (SECTOR, 0), (4096, 0xaa), (4096, 0), (8192, 0xff)] {
                 for at in (FIRST_RECORD..file.len() - bytes).step_by(bytes) {
                     let mut damaged = file.clone();

@@ -23,7 +23,8 @@ pub(super) struct JournalFile {
 
 impl JournalFile {
     pub(super) fn create(path: &Path) -> io::Result<()> {
-        let (temporary, mut bytes) = (path.with_extension("tmp"), vec![0; JOURNAL_BYTES]);
+        let temporary = path.with_extension("tmp");
+        let mut bytes = vec![0; JOURNAL_BYTES];
         // Recovery searches for the first byte of the mark, which must differ from the zeros.
         bytes[..16].copy_from_slice(&[FORMAT, &(Host::REAL.random() | (1 << 63)).to_be_bytes()].concat());
         let mut file =
@@ -48,7 +49,8 @@ impl JournalFile {
         let record = journal::encode(self.mark, self.last + 1, tx);
         self.file.write_all_at(&record, self.end)?;
         self.file.sync_data()?;
-        (self.last, self.end) = (self.last + 1, self.end + record.len() as u64);
+        self.last += 1;
+        self.end += record.len() as u64;
         self.len = self.len.max(self.end);
         self.file.write_all_at(&journal::receipt(self.mark, self.last), RECEIPT as u64)
     }

@@ -43,7 +43,8 @@ pub(super) struct JournaledBackend {
 impl JournaledBackend {
     /// Checks the files before it changes one, and then applies the commits of the journal. RocksDB's compactions are paused.
     pub(super) fn open(directory: &Arc<Directory>, reserve: &mut Reserve) -> Result<Self> {
-        let (path, state_dir) = (directory.path.join(JOURNAL), directory.path.join(STATE));
+        let path = directory.path.join(JOURNAL);
+        let state_dir = directory.path.join(STATE);
         if !path.exists() && !state_dir.exists() {
             JournalFile::create(&path).map_err(failure("create", &path))?;
         }
@@ -200,7 +201,8 @@ impl Backend for JournaledBackend {
     }
 
     fn multi_get(&self, table: Table, keys: &[&[u8]]) -> Result<Vec<Option<Bytes>>> {
-        let (overlay, below) = (self.overlay.read(), self.state.multi_get(table, keys)?);
+        let overlay = self.overlay.read();
+        let below = self.state.multi_get(table, keys)?;
         Ok(keys.iter().zip(below).map(|(key, below)| overlay.get(table, key, below)).collect())
     }
 
@@ -213,7 +215,8 @@ impl Backend for JournaledBackend {
         if self.get(table, &from)?.is_none() {
             from.clear();
         }
-        let (mut records, mut last) = (self.scan(table, &from, None)?, None);
+        let mut records = self.scan(table, &from, None)?;
+        let mut last = None;
         while let Some((key, value)) = records.next()? {
             last = Some((Bytes::copy_from_slice(key), Bytes::copy_from_slice(value)));
         }

@@ -42,7 +42,8 @@ impl Overlay {
         below: Box<dyn Cursor + 'a>,
     ) -> Box<dyn Cursor + 'a> {
         let Some(changed) = self.0.get(&table).cloned() else { return below };
-        let (from, to) = (from.to_vec(), to.map(<[u8]>::to_vec));
+        let from = from.to_vec();
+        let to = to.map(<[u8]>::to_vec);
         Box::new(MergedCursor { changed, below, peeked: None, from, to, lent: None })
     }
 }
@@ -131,7 +132,9 @@ mod tests {
                 }
                 tx
             };
-            let (below, whole, mut overlay) = (MemBackend::new(), MemBackend::new(), Overlay::default());
+            let below = MemBackend::new();
+            let whole = MemBackend::new();
+            let mut overlay = Overlay::default();
             below
                 .commit(batch(false))
                 .and(whole.commit(batch(false)))

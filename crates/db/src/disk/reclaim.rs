@@ -119,7 +119,8 @@ impl Disk {
         }
         let paused = !space.fits_any_step() || self.reclaim.setback.is_some();
         self.files().unless_stalled(|state| state.pause_compactions(paused)).map_err(Error::storage)?;
-        (self.reclaim.is_compacting, self.reclaim.tombstone_bytes) = (true, 0);
+        self.reclaim.is_compacting = true;
+        self.reclaim.tombstone_bytes = 0;
         Ok(())
     }
 
@@ -167,7 +168,8 @@ impl Disk {
             let is_compacting =
                 self.files().unless_stalled(DiskBackend::is_compacting).map_err(Error::storage)?;
             if is_compacting != Some(true) {
-                (self.reclaim.is_compacting, self.waiting_since) = (false, None);
+                self.reclaim.is_compacting = false;
+                self.waiting_since = None;
                 self.measure_tables()?;
                 self.measure();
             }
@@ -191,7 +193,8 @@ impl Disk {
         if self.can_delete() {
             self.delete(limit)?;
         }
-        let (space, live) = (self.space(), self.reclaim.live_bytes());
+        let space = self.space();
+        let live = self.reclaim.live_bytes();
         let headroom = self.headroom(space.usable.saturating_sub(MARGIN_BYTES));
         self.reclaim.setback.take_if(|(at, before)| headroom > *before || at.elapsed() >= SETBACK);
 
@@ -220,7 +223,8 @@ impl Disk {
 
     fn delete(&mut self, limit: usize) -> Result<()> {
         let Some(compaction) = self.reclaim.compaction.take() else { return Ok(()) };
-        let (live, unflushed) = (self.reclaim.live_bytes(), self.files().unflushed_bytes());
+        let live = self.reclaim.live_bytes();
+        let unflushed = self.files().unflushed_bytes();
         let has_more = self.files().without_journal(|| compaction.run_chunk(limit))?;
         self.reclaim.compaction = has_more.then_some(compaction);
         self.reclaim.deleted_bytes += live.saturating_sub(self.reclaim.live_bytes());
@@ -234,7 +238,8 @@ impl Disk {
         let backend = Arc::clone(self.files());
         let rewrite = move || backend.unless_stalled(DiskBackend::reclaim).map(drop);
         let rewrite = thread::Builder::new().name("db-rewrite".to_owned()).spawn(rewrite);
-        (self.reclaim.rewrite, self.reclaim.deleted_bytes) = (Some(rewrite.map_err(Error::storage)?), 0);
+        self.reclaim.rewrite = Some(rewrite.map_err(Error::storage)?);
+        self.reclaim.deleted_bytes = 0;
         Ok(())
     }
 }

@@ -33,7 +33,8 @@ pub(crate) struct Restore {
 impl Restore {
     /// Marks an empty directory.
     pub(crate) fn begin(snapshot: &Path, dir: &Path) -> Result<Self> {
-        let (mark, mut locked) = (dir.join(RESTORING), None);
+        let mark = dir.join(RESTORING);
+        let mut locked = None;
         if !mark.exists() {
             check_empty(dir)?;
             locked = Some(Directory::lock(dir, &|| true).map_err(Error::of_files)?);
@@ -47,7 +48,8 @@ impl Restore {
     /// After a failure, the directory is empty again, unless this restore or an earlier one was interrupted.
     pub(crate) fn run(self, access: Arc<ReadAccess>, is_cancelled: &dyn Fn() -> bool) -> Result<Disk> {
         let Self { snapshot, dir, locked } = self;
-        let (mark, was_empty) = (dir.join(RESTORING), locked.is_some());
+        let mark = dir.join(RESTORING);
+        let was_empty = locked.is_some();
         let directory = Arc::new(
             locked.map_or_else(|| Directory::lock(&dir, is_cancelled), Ok).map_err(Error::of_files)?,
         );

@@ -17,7 +17,8 @@ async fn filled() -> Db {
 }
 
 async fn check(options: RangeOptions, is_deleted: impl Fn(&[u8]) -> bool) {
-    let (db, kept) = (filled().await, Vec::from_iter(KEYS.into_iter().filter(|key| !is_deleted(key))));
+    let db = filled().await;
+    let kept = Vec::from_iter(KEYS.into_iter().filter(|key| !is_deleted(key)));
     let count = db.delete_range(options.clone()).await.unwrap();
     let left = db.range(RangeOptions::prefix("")).await.unwrap();
     assert_eq!(Vec::from_iter(left.kvs.iter().map(|kv| &kv.key[..])), kept, "{options:?}");
@@ -59,7 +60,8 @@ async fn a_delete_obeys_the_limit_the_order_and_the_filters() {
 #[tokio::test]
 async fn a_delete_in_a_transaction_is_undone_with_it_and_detaches_keys_from_their_lease() {
     for limit in [0, 9] {
-        let (db, range) = (filled().await, move || RangeOptions::new("b", "d").limit(limit));
+        let db = filled().await;
+        let range = move || RangeOptions::new("b", "d").limit(limit);
         let lease = db.grant(HOUR).await.unwrap();
         let mut revisions = db.watch("").prefix().await.unwrap().revisions();
         let aborted: Result<()> =

@@ -35,8 +35,8 @@ async fn no_parked_or_dropped_call_blocks_another() {
     let dir = tempfile::tempdir().unwrap();
     let db = Db::open(dir.path().join("db")).await.unwrap();
     let lease = db.grant(HOUR).await.unwrap();
-    let (mut events, mut revisions) =
-        (db.watch("key").await.unwrap(), db.watch("key").await.unwrap().revisions());
+    let mut events = db.watch("key").await.unwrap();
+    let mut revisions = db.watch("key").await.unwrap().revisions();
     assert!(events.recv().now_or_never().is_none() && revisions.next().now_or_never().is_none());
     for is_dropped in [false, true] {
         let (hold, held) = mpsc::channel::<()>();

@@ -20,8 +20,8 @@ async fn a_scan_returns_what_a_range_returned_when_it_began() {
     let others =
         [all().keys_only(), all().revision(2), RangeOptions::new("k1", ""), RangeOptions::prefix("none")];
     for (round, options) in (1..).zip((-1..42).map(|limit| all().limit(limit)).chain(others)) {
-        let (listing, scan) =
-            (db.range(options.clone()).await.unwrap(), db.scan(options.clone()).await.unwrap());
+        let listing = db.range(options.clone()).await.unwrap();
+        let scan = db.scan(options.clone()).await.unwrap();
         assert_eq!(scan.revision(), if options.revision > 0 { options.revision } else { listing.revision });
         fill(&db, round).await;
         assert!(scan.try_collect::<Vec<_>>().await.unwrap() == listing.kvs, "{options:?}");
@@ -30,7 +30,8 @@ async fn a_scan_returns_what_a_range_returned_when_it_began() {
 
 #[tokio::test]
 async fn a_scan_refuses_only_the_options_that_it_would_ignore() {
-    let (db, all) = (Db::in_memory().await.unwrap(), || RangeOptions::prefix(""));
+    let db = Db::in_memory().await.unwrap();
+    let all = || RangeOptions::prefix("");
     db.scan(all().sort(Target::Key, Order::Ascend)).await.unwrap();
     let sorted = [all().sort(Target::Key, Order::Descend), all().sort(Target::Create, Order::None)];
     for options in sorted.into_iter().chain([all().min_mod_revision(1), all().count_only()]) {
@@ -44,7 +45,8 @@ async fn a_parked_scan_delays_no_compaction_or_close_and_ends_with_the_cause() {
     let db = Db::open(dir.path()).await.unwrap();
     fill(&db, 0).await;
     let open = async || db.scan(RangeOptions::prefix("")).await.unwrap();
-    let (mut interrupted, mut keys) = (open().await, 0);
+    let mut interrupted = open().await;
+    let mut keys = 0;
     while let Some(count) = interrupted.next().now_or_never().map_or(Some(0), |kv| kv.map(|_| 1)) {
         keys += count;
         tokio::task::yield_now().await;

@@ -33,13 +33,12 @@ async fn save_one_key(path: &Path) {
 #[tokio::test]
 async fn a_snapshot_during_writes_and_compactions_has_one_moment() {
     let dir = tempfile::tempdir().unwrap();
-    let (db, file) = (
-        Db::builder().history_bytes(5000).open(dir.path().join("db")).await.unwrap(),
-        dir.path().join("file"),
-    );
+    let db = Db::builder().history_bytes(5000).open(dir.path().join("db")).await.unwrap();
+    let file = dir.path().join("file");
     let write = || {
         db.transact(|txn| {
-            let (lease, revision) = (txn.grant(HOUR)?, (txn.revision() + 1).to_string());
+            let lease = txn.grant(HOUR)?;
+            let revision = (txn.revision() + 1).to_string();
             ["a", "b"].into_iter().try_for_each(|key| txn.put_leased(key, revision.clone(), lease))
         })
     };
@@ -51,8 +50,8 @@ async fn a_snapshot_during_writes_and_compactions_has_one_moment() {
     let copy = dir.path().join("copy");
     Db::restore(&file, &copy).await.unwrap().close().await.unwrap();
     let copy = Db::open(copy).await.unwrap();
-    let (status, kvs) =
-        (copy.status().await.unwrap(), copy.range(RangeOptions::prefix("")).await.unwrap().kvs);
+    let status = copy.status().await.unwrap();
+    let kvs = copy.range(RangeOptions::prefix("")).await.unwrap().kvs;
     assert_eq!(Some(&status.revision), revisions.iter().max());
     assert_eq!((status.keys, i64::try_from(status.leases)), (2, Ok(status.revision - 1)));
     assert!(kvs.iter().all(|kv| kv.value == status.revision.to_string()));
@@ -63,7 +62,8 @@ async fn a_snapshot_during_writes_and_compactions_has_one_moment() {
 
 #[test]
 fn a_cancelled_snapshot_leaves_the_previous_file() {
-    let (dir, backend) = (tempfile::tempdir().unwrap(), MemBackend::new());
+    let dir = tempfile::tempdir().unwrap();
+    let backend = MemBackend::new();
     let file = dir.path().join("file");
     fs::write(&file, "previous").unwrap();
     fs::write(dir.path().join("file.part"), "left by a crash").unwrap();
@@ -152,7 +152,8 @@ fn a_restored_lease_loses_its_checkpoint() {
         writer.put(&1_i64.to_be_bytes(), &[0x08, 1, 0x10, 90, 0x18, 5]).and(writer.bucket(b"meta")).unwrap();
         writer.finish().unwrap()
     }
-    let (file, dir) = (tempfile::NamedTempFile::new().unwrap(), tempfile::tempdir().unwrap());
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let writer =
         boltdb::Writer::with_shape(snapshot::HashingSink::new(&file), write(boltdb::Writer::measure()).1);
     write(writer.unwrap()).0.finish().unwrap();

@@ -30,7 +30,8 @@ mod tests {
 
     #[tokio::test]
     async fn two_loads_alternate_and_one_goes_on_alone() {
-        let (shared, order) = (Mutex::new(()), RefCell::new(String::new()));
+        let shared = Mutex::new(());
+        let order = RefCell::new(String::new());
         let load = async |name, turns| {
             let mut baton = Baton::take(&shared).await;
             for _ in 0..turns {

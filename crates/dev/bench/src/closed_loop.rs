@@ -186,14 +186,17 @@ async fn run_at_once<L: Load>(
         Until::Elapsed(_) | Until::Drained(_) => u64::MAX,
     };
     let shared = Shared { load, shape, begun: now(), left: Cell::new(left), answered: Cell::new(0) };
-    let (interval, factor) = (load.borrow().interval(), |number| u32::try_from(number).unwrap_or(u32::MAX));
+    let interval = load.borrow().interval();
+    let factor = |number| u32::try_from(number).unwrap_or(u32::MAX);
     let mut running: FuturesUnordered<_> = connections
         .into_iter()
         .enumerate()
         .map(|(index, connection)| {
             let slots = (index..shape.in_flight).step_by(count).map(|slot| (slot, shared.begun)).collect();
-            let (due, interval) = (shared.begun + interval * factor(index), interval * factor(count));
-            let (busy, scratch) = (HashMap::new(), Vec::new());
+            let due = shared.begun + interval * factor(index);
+            let interval = interval * factor(count);
+            let busy = HashMap::new();
+            let scratch = Vec::new();
             Lane { shared: &shared, connection, waiting: slots, busy, scratch, started: due, due, interval }
                 .run()
         })

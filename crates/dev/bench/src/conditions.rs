@@ -59,7 +59,8 @@ fn hold<T>(
 ) {
     // By default the kernel wakes a thread up to 50 us late. If it refuses, the delays are that much longer.
     rustix::thread::set_current_timer_slack(Some(std::num::NonZero::<u64>::MIN)).unwrap_or_default();
-    let (mut held, mut is_open) = (VecDeque::<(Instant, T)>::new(), true);
+    let mut held = VecDeque::<(Instant, T)>::new();
+    let mut is_open = true;
     while is_open || !held.is_empty() {
         let wait = held.front().map(|(due, _)| due.saturating_duration_since(now()));
         let mut sources = [PollFd::from_borrowed_fd(source, PollFlags::IN)];
@@ -97,8 +98,10 @@ mod tests {
 
     #[test]
     fn syncs_and_round_trips_take_at_least_their_delays() {
-        let (conditions, directory) = (Conditions::default(), tempfile::tempdir().unwrap());
-        let (sync, trip) = (Duration::from_millis(12), Duration::from_millis(8));
+        let conditions = Conditions::default();
+        let directory = tempfile::tempdir().unwrap();
+        let sync = Duration::from_millis(12);
+        let trip = Duration::from_millis(8);
         conditions.set(sync, trip);
         assert!(sync_time(&conditions.sync, directory.path()).unwrap() >= sync);
         assert!(round_trip(&conditions.link).unwrap() >= trip);

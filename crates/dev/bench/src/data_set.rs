@@ -61,14 +61,19 @@ impl DataSet {
     /// The key with this number.
     pub(crate) fn key(&self, number: u64) -> Bytes {
         // An odd factor gives each key of a namespace its own suffix.
-        let (namespace, suffix) = (self.namespace(number), (number * 0x9_e377) & 0xf_ffff);
+        let namespace = self.namespace(number);
+        let suffix = (number * 0x9_e377) & 0xf_ffff;
         if self.has_random_names {
-            let (high, low) = (scramble(number), scramble(!number));
+            let high = scramble(number);
+            let low = scramble(!number);
             return format!("{namespace}{high:016x}{low:016x}{suffix:05x}").into();
         }
         let workload = scramble(number / KEYS_PER_WORKLOAD);
         let word = |at: usize| WORDS[usize::from(workload.to_le_bytes()[at]) % WORDS.len()];
-        let (a, b, c, hash) = (word(0), word(1), word(2), workload >> 24);
+        let a = word(0);
+        let b = word(1);
+        let c = word(2);
+        let hash = workload >> 24;
         format!("{namespace}{a}-{b}-{c}-{hash:010x}-{suffix:05x}").into()
     }
 

@@ -24,12 +24,14 @@ fn key(number: u32) -> String {
 /// Returns two tables in Markdown.
 pub(crate) async fn measure(flags: &Flags) -> Result<String> {
     let dir = flags.data.join("db");
-    let (db, redb) = (Db::open(&dir).await?, Database::create(flags.data.join("redb"))?);
+    let db = Db::open(&dir).await?;
+    let redb = Database::create(flags.data.join("redb"))?;
     let mut table = "| writers | Db, commits/s | redb, commits/s | ratio |\n|---|---|---|---|\n".to_owned();
     for writers in [1, 64] {
         let mut rates = [Vec::new(), Vec::new()];
         for side in (0..2 * flags.rounds.max(1)).map(|turn| turn % 2) {
-            let (begun, commits) = (Instant::now(), AtomicU32::new(0));
+            let begun = Instant::now();
+            let commits = AtomicU32::new(0);
             let next = || (begun.elapsed() < flags.window()).then(|| commits.fetch_add(1, Ordering::Relaxed));
             if side == 0 { write_db(&db, writers, next).await } else { write_redb(&redb, writers, next) }?;
             rates[side].push(f64::from(commits.into_inner()) / begun.elapsed().as_secs_f64());
@@ -47,7 +49,8 @@ pub(crate) async fn measure(flags: &Flags) -> Result<String> {
         let commits = AtomicU32::new(0);
         write_db(&db, 64, || Some(commits.fetch_add(1, Ordering::Relaxed)).filter(|number| *number < step))
             .await?;
-        let (sizes, resident) = (file_sizes(&dir), Usage::of(std::process::id())?.resident);
+        let sizes = file_sizes(&dir);
+        let resident = Usage::of(std::process::id())?.resident;
         writeln!(
             table,
             "| {} | {} | {} | {} |",

@@ -68,7 +68,8 @@ impl Bench<'_> {
         mut run: impl AsyncFnMut(Until) -> Result<Outcome>,
     ) -> Result<Outcome> {
         let turns = u32::try_from(window.as_millis().div_ceil(TURN.as_millis()))?.max(1);
-        let (mut outcome, mut meter) = (Outcome::default(), Meter::start(self.server)?);
+        let mut outcome = Outcome::default();
+        let mut meter = Meter::start(self.server)?;
         for _ in 0..turns {
             let before = self.server.usage()?;
             self.baton.pass().await;

@@ -190,7 +190,8 @@ async fn groups(flags: &Flags, products: &[Product], results: &RefCell<Results>)
     ];
     for (loads, rounds) in groups.into_iter().filter(|(loads, _)| flags.wants_any(loads)) {
         for round in 0..rounds {
-            let (turns, mut measurements) = (Mutex::new(()), Vec::new());
+            let turns = Mutex::new(());
+            let mut measurements = Vec::new();
             // The first server changes with each round, so that neither always gets the warmer machine.
             for product in (0..products.len()).map(|turn| (turn + round) % products.len()) {
                 let measured = measure(flags, loads[0], &products[product], product, results, &turns);
@@ -212,7 +213,8 @@ async fn measure(
     results: &RefCell<Results>,
     turns: &Mutex<()>,
 ) -> Result<()> {
-    let (baton, pace) = (Baton::take(turns).await, machine::pace());
+    let baton = Baton::take(turns).await;
+    let pace = machine::pace();
     report::turn(&product.name, pace);
     results.borrow_mut().paces.push(pace);
     let members = match group {

@@ -167,7 +167,8 @@ pub(crate) fn watch(key: &str, prefix: bool) -> pb::WatchRequest {
 
 /// A watch with previous values on all keys with this prefix.
 pub(crate) fn watch_with_previous(prefix: &str) -> pb::WatchCreateRequest {
-    let (key, range_end) = (prefix.to_owned().into(), prefix_end(prefix));
+    let key = prefix.to_owned().into();
+    let range_end = prefix_end(prefix);
     pb::WatchCreateRequest { key, range_end, prev_kv: true, ..Default::default() }
 }
 
@@ -192,7 +193,8 @@ pub(crate) fn skim_watch_response(
     mut message: &[u8],
     mut take: impl FnMut(&[u8]) -> Option<()>,
 ) -> Option<(u64, bool)> {
-    let (mut events, mut created) = (0, false);
+    let mut events = 0;
+    let mut created = false;
     while !message.is_empty() {
         match field(&mut message)? {
             (3, Field::Number(number)) => created = number != 0,
@@ -214,7 +216,8 @@ enum Field<'a> {
 
 /// Takes the first field from a message, with its number.
 fn field<'a>(message: &mut &'a [u8]) -> Option<(u64, Field<'a>)> {
-    let (tag, number) = (varint(message)?, varint(message)?);
+    let tag = varint(message)?;
+    let number = varint(message)?;
     let value = match tag & 7 {
         0 => Field::Number(number),
         2 => Field::Bytes(message.split_off(..usize::try_from(number).ok()?)?),
@@ -278,7 +281,10 @@ mod tests {
         let kv = |value| {
             Some(api::mvccpb::KeyValue { key: "key".into(), version: 2, value, ..Default::default() })
         };
-        let (previous, before, new, after) = (stamped(value(1)), now(), stamped(value(2)), now());
+        let previous = stamped(value(1));
+        let before = now();
+        let new = stamped(value(2));
+        let after = now();
         let event = api::mvccpb::Event { kv: kv(new), prev_kv: kv(previous), ..Default::default() };
         let arrived = after + Duration::from_secs(5);
         let found = age(&event.encode_to_vec(), arrived).unwrap();

@@ -26,7 +26,8 @@ const Y: (f64, f64) = (330.0, 50.0);
 pub(crate) fn ratios(results: &Results) -> String {
     let bars: Vec<_> =
         results.rows.iter().filter_map(|row| Some((escaped(&row.load), row.ratio()?))).collect();
-    let (height, mut svg) = ((bars.len() + 3) * LINE, String::new());
+    let height = (bars.len() + 3) * LINE;
+    let mut svg = String::new();
     let mut put = |what: std::fmt::Arguments<'_>| write_to(&mut svg, format_args!("{what}\n"));
     put(format_args!(
         r#"<svg xmlns="http://www.w3.org/2000/svg" width="{WIDTH}" height="{height}" font-family="sans-serif" font-size="12">"#
@@ -36,8 +37,11 @@ pub(crate) fn ratios(results: &Results) -> String {
         r#"<text x="{LABELS}" y="22" font-size="14">How many times better than etcd (logarithmic scale)</text>"#
     ));
     for (line, (load, ratio)) in bars.iter().enumerate() {
-        let (top, end) = ((line + 2) * LINE, AXIS + ratio.clamp(RATIOS.0, RATIOS.1).log2() * DOUBLING);
-        let (left, right, y) = (end.min(AXIS), end.max(AXIS), top + 11);
+        let top = (line + 2) * LINE;
+        let end = AXIS + ratio.clamp(RATIOS.0, RATIOS.1).log2() * DOUBLING;
+        let left = end.min(AXIS);
+        let right = end.max(AXIS);
+        let y = top + 11;
         let colour = COLOURS[usize::from(*ratio < 1.0)];
         put(format_args!(r#"<text x="{LABELS}" y="{y}" text-anchor="end">{load}</text>"#));
         put(format_args!(
@@ -66,7 +70,8 @@ pub(crate) fn latencies(results: &Results, products: &[Product]) -> Option<Strin
 
     let mut svg = String::new();
     let mut put = |what: std::fmt::Arguments<'_>| write_to(&mut svg, format_args!("{what}\n"));
-    let ((left, right), (bottom, top)) = (X, Y);
+    let (left, right) = X;
+    let (bottom, top) = Y;
     put(format_args!(
         r#"<svg xmlns="http://www.w3.org/2000/svg" width="720" height="380" font-family="sans-serif" font-size="12">
 <rect width="720" height="380" fill="white"/>
@@ -85,10 +90,11 @@ pub(crate) fn latencies(results: &Results, products: &[Product]) -> Option<Strin
     let mut legend = top;
     for ((product, curve), colour) in products.iter().zip(&curves).zip(COLOURS) {
         for (index, (name, dashes)) in [("median", "none"), ("p99", "6 4")].into_iter().enumerate() {
-            let (style, mut points) =
-                (format!(r#"stroke="{colour}" stroke-width="2" stroke-dasharray="{dashes}""#), String::new());
+            let style = format!(r#"stroke="{colour}" stroke-width="2" stroke-dasharray="{dashes}""#);
+            let mut points = String::new();
             for (rate, latencies) in curve {
-                let (x, y) = (rates.position(*rate), seconds.position(latencies[index]));
+                let x = rates.position(*rate);
+                let y = seconds.position(latencies[index]);
                 put(format_args!(r#"<circle cx="{x:.0}" cy="{y:.0}" r="3" fill="{colour}"/>"#));
                 write_to(&mut points, format_args!("{x:.0},{y:.0} "));
             }

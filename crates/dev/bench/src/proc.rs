@@ -37,7 +37,9 @@ impl Usage {
 /// Reads the CPU clock of a process. It counts nanoseconds, and includes the threads that have ended.
 #[expect(unsafe_code, reason = "only the C library reads the clock of another process")]
 pub(crate) fn cpu_clock(pid: u32) -> Result<Duration> {
-    let (id, mut clock, mut time) = (pid.try_into()?, 0, libc::timespec { tv_sec: 0, tv_nsec: 0 });
+    let id = pid.try_into()?;
+    let mut clock = 0;
+    let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
     // SAFETY: Each call writes only to the variable to which its pointer refers.
     let is_read = unsafe {
         libc::clock_getcpuclockid(id, &raw mut clock) == 0 && libc::clock_gettime(clock, &raw mut time) == 0

@@ -43,7 +43,8 @@ impl<const HAS_SNAPSHOTS: bool> Machine for Records<HAS_SNAPSHOTS> {
     }
 
     fn load(from: &mut dyn Read) -> io::Result<Self> {
-        let (mut records, mut record) = (Self(BTreeMap::new()), record(0));
+        let mut records = Self(BTreeMap::new());
+        let mut record = record(0);
         loop {
             match from.read_exact(&mut record) {
                 Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(records),
@@ -64,7 +65,8 @@ pub(crate) async fn measure(flags: &Flags) -> Result<String> {
         "| `Machine::snapshot` | a save of {megabytes} MB, ms | longest command before, ms | during saves | during `add_voter` | \
          share of a save |\n|---|---|---|---|---|---|\n"
     );
-    let (dir, keys) = (flags.data.join("replicas"), megabytes * 1_000_000 / RECORD_BYTES);
+    let dir = flags.data.join("replicas");
+    let keys = megabytes * 1_000_000 / RECORD_BYTES;
     for _ in 0..flags.rounds.max(1) {
         writeln!(table, "| with | {}", Box::pin(round::<true>(&dir, keys)).await?)?;
     }
@@ -74,8 +76,8 @@ pub(crate) async fn measure(flags: &Flags) -> Result<String> {
 
 async fn round<const HAS_SNAPSHOTS: bool>(dir: &Path, keys: u64) -> Result<String> {
     let open = async |id: u64| {
-        let (listener, mut initial) =
-            (TcpListener::bind("127.0.0.1:0").await?, Records::<HAS_SNAPSHOTS>(BTreeMap::new()));
+        let listener = TcpListener::bind("127.0.0.1:0").await?;
+        let mut initial = Records::<HAS_SNAPSHOTS>(BTreeMap::new());
         let url = format!("http://{}", listener.local_addr()?);
         (0..if id == 1 { keys } else { 0 }).for_each(|key| initial.apply(&record(key)));
         let config =
@@ -84,7 +86,8 @@ async fn round<const HAS_SNAPSHOTS: bool>(dir: &Path, keys: u64) -> Result<Strin
         anyhow::Ok((builder.open(initial).await?, url))
     };
     let (replicas, urls): (Vec<_>, Vec<_>) = try_join_all((1..=4).map(open)).await?.into_iter().unzip();
-    let (first, voters) = (&replicas[0], &replicas[..3]);
+    let first = &replicas[0];
+    let voters = &replicas[..3];
     first.add_voter(2, &urls[1]).await?;
     first.add_voter(3, &urls[2]).await?;
 
@@ -110,7 +113,9 @@ async fn longest_command<M: Machine>(
     keys: u64,
     work: impl Future<Output = Result<()>>,
 ) -> Result<Duration> {
-    let (has_ended, longest, key) = (Cell::new(false), Cell::new(Duration::ZERO), Cell::new(0));
+    let has_ended = Cell::new(false);
+    let longest = Cell::new(Duration::ZERO);
+    let key = Cell::new(0);
     let caller = async |replica: &Replica<M>| {
         while !has_ended.get() {
             let begun = Instant::now();

@@ -100,7 +100,8 @@ impl Row {
 
     /// How many times better the first product is than the second.
     pub(crate) fn ratio(&self) -> Option<f64> {
-        let (ours, peer) = (self.median(0)?.value, self.median(1)?.value);
+        let ours = self.median(0)?.value;
+        let peer = self.median(1)?.value;
         let ratio = match self.unit {
             Unit::PerSecond => ours / peer,
             Unit::Seconds | Unit::Bytes | Unit::Factor => peer / ours,

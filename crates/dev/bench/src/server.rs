@@ -150,7 +150,8 @@ impl Server {
                 }
                 if tls.is_some() {
                     let health = ReservedPort::new()?;
-                    (member.tls, member.health) = (tls.clone(), health.address);
+                    member.tls = tls.clone();
+                    member.health = health.address;
                     member.ports.push(health);
                 }
                 Ok(member)
@@ -199,7 +200,8 @@ impl Server {
 
     /// The leader and a follower.
     pub(crate) async fn roles(&self) -> Result<[Target; 2]> {
-        let (leader, targets) = (self.leader().await?, self.targets());
+        let leader = self.leader().await?;
+        let targets = self.targets();
         Ok([leader, (leader + 1) % targets.len()].map(|index| targets[index].clone()))
     }
 
@@ -310,7 +312,8 @@ impl Server {
         product: &Product,
         variables: Vec<(&'static str, String)>,
     ) -> Result<()> {
-        (self.product, self.variables) = (product.clone(), variables);
+        self.product = product.clone();
+        self.variables = variables;
         for index in 0..self.members.len() {
             self.members[index].stop("TERM").await?;
             self.start_again().await?;
@@ -354,7 +357,8 @@ impl Server {
 
     /// Waits until the server is idle, but at most [`SERVER_TIMEOUT`].
     pub(crate) async fn settle(&self) -> Result<()> {
-        let (step, limit) = (Duration::from_millis(150), SERVER_TIMEOUT);
+        let step = Duration::from_millis(150);
+        let limit = SERVER_TIMEOUT;
         let started = now();
         let mut before = self.usage()?.cpu;
         while started.elapsed() < limit {
@@ -387,7 +391,9 @@ impl Member {
     /// A member with free ports, which does not run yet.
     pub(crate) fn new(name: &str) -> Result<Self> {
         let ports = vec![ReservedPort::new()?, ReservedPort::new()?];
-        let (name, client, peer) = (name.to_owned(), ports[0].address, ports[1].address);
+        let name = name.to_owned();
+        let client = ports[0].address;
+        let peer = ports[1].address;
         Ok(Self { name, client, peer, advertised: peer, health: client, tls: None, child: None, ports })
     }
 

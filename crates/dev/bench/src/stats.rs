@@ -74,7 +74,8 @@ fn bucket(duration: Duration) -> usize {
 }
 
 fn upper_end(index: usize) -> Duration {
-    let (magnitude, step) = (index / STEPS, index % STEPS);
+    let magnitude = index / STEPS;
+    let step = index % STEPS;
     if magnitude < 5 {
         return Duration::from_nanos(1 << magnitude);
     }

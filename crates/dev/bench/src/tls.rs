@@ -33,7 +33,8 @@ impl Tls {
         let mut ca = CertificateParams::default();
         ca.distinguished_name.push(DnType::CommonName, "benchmark CA");
         ca.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        let (ca, key) = (CertifiedIssuer::self_signed(ca, KeyPair::generate()?)?, KeyPair::generate()?);
+        let ca = CertifiedIssuer::self_signed(ca, KeyPair::generate()?)?;
+        let key = KeyPair::generate()?;
         let certificate = CertificateParams::new(["127.0.0.1".to_owned()])?.signed_by(&key, &ca)?;
         for (name, pem) in [(CA, ca.pem()), (CERTIFICATE, certificate.pem()), (KEY, key.serialize_pem())] {
             let path = directory.join(name);

@@ -51,7 +51,9 @@ pub(crate) struct RateLoss {
 impl Turns {
     /// Creates the schedule for a load with this number of calls in flight.
     pub(crate) fn new(in_flight: usize, warm_up: Duration, length: Duration) -> Self {
-        let (early, alone, beside) = (Vec::new(), Vec::new(), Vec::new());
+        let early = Vec::new();
+        let alone = Vec::new();
+        let beside = Vec::new();
         Self { in_flight, warm_up, length, early, calls: None, current: None, alone, beside }
     }
 
@@ -93,8 +95,8 @@ impl Turns {
         let sizes = std::iter::successors(Some(self.in_flight.div_ceil(4)), |calls| Some(calls * 2));
         sizes.take_while(|calls| *calls < self.early.len()).find(|calls| {
             let times = self.early.windows(calls + 1).map(|turn| turn[*calls].saturating_sub(turn[0]));
-            let (shortest, longest) =
-                (times.clone().min().unwrap_or_default(), times.max().unwrap_or_default());
+            let shortest = times.clone().min().unwrap_or_default();
+            let longest = times.max().unwrap_or_default();
             shortest >= TURN_MIN && (*calls >= self.in_flight || longest <= shortest.mul_f64(SPREAD_MAX))
         })
     }
@@ -102,9 +104,12 @@ impl Turns {
     /// The rates and the loss, when the turns are over.
     #[expect(clippy::cast_precision_loss, reason = "the counts are small")]
     pub(crate) fn rate_loss(&self) -> RateLoss {
-        let (pairs, calls) = (self.alone.len(), self.calls.unwrap_or_default());
-        let (alone, beside): (f64, f64) = (self.alone.iter().sum(), self.beside.iter().sum());
-        let (kept, count) = (alone / beside, pairs as f64);
+        let pairs = self.alone.len();
+        let calls = self.calls.unwrap_or_default();
+        let alone: f64 = self.alone.iter().sum();
+        let beside: f64 = self.beside.iter().sum();
+        let kept = alone / beside;
+        let count = pairs as f64;
         // The standard error of a ratio of two sums.
         let residuals = self.alone.iter().zip(&self.beside).map(|(alone, beside)| alone - kept * beside);
         let squares: f64 = residuals.map(|residual| residual * residual).sum();
@@ -121,7 +126,8 @@ mod tests {
     /// Runs a server that completes calls in batches, and loses a tenth of its speed beside the second load.
     /// `speed` gives its calls per second at a time.
     fn simulate(batch: u32, speed: impl Fn(f64) -> f64) -> RateLoss {
-        let (mut turns, mut at) = (Turns::new(48, Duration::from_secs(5), Duration::from_secs(30)), 0.0);
+        let mut turns = Turns::new(48, Duration::from_secs(5), Duration::from_secs(30));
+        let mut at = 0.0;
         while !turns.is_over() {
             at += f64::from(batch) / speed(at) / if turns.is_beside() { 0.9 } else { 1.0 };
             for _ in 0..batch {
@@ -147,7 +153,8 @@ mod tests {
     #[test]
     fn the_error_is_the_standard_error_of_the_pairs() {
         let mut turns = Turns::new(48, Duration::ZERO, Duration::ZERO);
-        (turns.alone, turns.beside) = (vec![0.8, 1.0], vec![1.0, 1.0]);
+        turns.alone = vec![0.8, 1.0];
+        turns.beside = vec![1.0, 1.0];
         let found = turns.rate_loss();
         assert!((found.loss - 0.1).abs() < 1e-9 && (found.error - 0.1).abs() < 1e-9, "{found:?}");
     }

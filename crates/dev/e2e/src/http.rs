@@ -41,7 +41,8 @@ impl Http {
         }
         let mut socket = TcpStream::connect(address).await.expect("the client port is served");
         socket.write_all(format!("{request}\r\n{body}").as_bytes()).await.expect("a request can be sent");
-        let (mut connection, mut head) = (BufReader::new(socket), String::new());
+        let mut connection = BufReader::new(socket);
+        let mut head = String::new();
         while !head.ends_with("\r\n\r\n") {
             let read = connection.read_line(&mut head).await.expect("headers are text");
             assert!(read > 0, "no answer to {method} {path}: {head:?}");

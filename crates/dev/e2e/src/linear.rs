@@ -214,7 +214,8 @@ fn writes(call: &Call, store: &mut Store, happened: &[Event]) -> Result<(), Viol
         return Err(Violation::WrongAnswer { call: Box::new(call.clone()), expected });
     }
     if events != happened {
-        let (call, happened) = (Box::new(call.clone()), happened.to_vec());
+        let call = Box::new(call.clone());
+        let happened = happened.to_vec();
         return Err(Violation::OtherEvents { call, expected: events, happened });
     }
     Ok(())
@@ -280,7 +281,8 @@ struct Candidate<'a> {
 impl<'a> Unreturned<'a> {
     fn new(calls: &'a [Call], seen: &[(Moment, i64)]) -> Self {
         let known = Known::new(calls, seen);
-        let (mut puts, mut deletes) = (BTreeMap::new(), BTreeMap::<_, Vec<_>>::new());
+        let mut puts = BTreeMap::new();
+        let mut deletes = BTreeMap::<_, Vec<_>>::new();
         for call in calls.iter().filter(|call| call.returned.is_none()) {
             let candidate = Candidate { request: &call.request, after: known.before(call.called) };
             for value in values(&call.request) {

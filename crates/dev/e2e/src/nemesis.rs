@@ -253,7 +253,8 @@ impl Fault {
 
     /// Injects a network fault.
     async fn inject_network_fault(self, cluster: &Cluster) {
-        let (members, network) = (cluster.numbers().len(), cluster.network());
+        let members = cluster.numbers().len();
+        let network = cluster.network();
         match self {
             Self::CutOff(target) => {
                 let member = find(cluster, target).await;

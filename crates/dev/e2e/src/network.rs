@@ -227,7 +227,8 @@ impl NetworkState {
 
     async fn member_at(&self, stream: &TcpStream) -> io::Result<Option<usize>> {
         let processes = self.processes.lock().expect("no thread panics with the lock").clone();
-        let (there, here) = (stream.peer_addr()?, stream.local_addr()?);
+        let there = stream.peer_addr()?;
+        let here = stream.local_addr()?;
         // The open connections must not wait for this.
         tokio::task::spawn_blocking(move || owner::of(there, here, &processes)).await?
     }

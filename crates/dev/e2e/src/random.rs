@@ -77,7 +77,8 @@ impl Source {
             87..91 => Operation::Grant(pb::LeaseGrantRequest { id: self.lease(), ttl: 10_000 }),
             91..93 => Operation::Revoke(pb::LeaseRevokeRequest { id: self.lease() }),
             93..95 => {
-                let (id, keys) = (self.lease(), true);
+                let id = self.lease();
+                let keys = true;
                 Operation::TimeToLive(pb::LeaseTimeToLiveRequest { id, keys })
             }
             _ => Operation::HashKv,
@@ -183,7 +184,8 @@ impl Source {
 
     fn compare(&mut self) -> pb::Compare {
         use pb::compare::CompareResult::{Equal, Greater, Less, NotEqual};
-        let (key, result) = (self.key(), self.pick(&[Equal, Greater, Less, NotEqual]));
+        let key = self.key();
+        let result = self.pick(&[Equal, Greater, Less, NotEqual]);
         let with = match self.below(5) {
             0 => TargetUnion::Version(self.signed(4)),
             1 => TargetUnion::CreateRevision(self.signed(50)),

@@ -123,7 +123,8 @@ impl Member {
 impl Session {
     /// Adds a user with a password.
     pub async fn add_user(&self, name: &str, password: &str) {
-        let (name, password) = (name.to_owned(), password.to_owned());
+        let name = name.to_owned();
+        let password = password.to_owned();
         let request = pb::AuthUserAddRequest { name, password, ..Default::default() };
         self.auth().user_add(request).await.expect("user add");
     }

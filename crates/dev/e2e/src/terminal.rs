@@ -107,7 +107,8 @@ impl Drop for Terminal {
 /// Reads the output until the program's side is closed, which is reported as an error.
 fn watch(terminal: OwnedFd) -> Arc<Mutex<String>> {
     let screen = Arc::new(Mutex::new(String::new()));
-    let (mut terminal, shown) = (File::from(terminal), screen.clone());
+    let mut terminal = File::from(terminal);
+    let shown = screen.clone();
     std::thread::spawn(move || {
         let mut bytes = [0; 4096];
         while let Ok(count @ 1..) = terminal.read(&mut bytes) {

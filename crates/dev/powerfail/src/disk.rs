@@ -111,7 +111,8 @@ impl Disk {
             return Ok(!fails);
         }
         let known = self.know(metadata.ino());
-        let (number, changes) = (known.number, std::mem::take(&mut known.changes));
+        let number = known.number;
+        let changes = std::mem::take(&mut known.changes);
         let whole = !std::mem::replace(&mut known.synced, true);
         if fails {
             return Ok(false);

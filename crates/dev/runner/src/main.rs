@@ -64,7 +64,8 @@ fn main() -> Result<ExitCode> {
 
     let verdicts = run_all(&tests, &etcds, &is_interrupted);
     let count = |kind| verdicts.iter().filter(|verdict| **verdict == kind).count();
-    let (passed, failed) = (count(Verdict::Passed), count(Verdict::Failed));
+    let passed = count(Verdict::Passed);
+    let failed = count(Verdict::Failed);
     let skipped = tests.len() - passed - failed;
     println!("{passed} passed, {failed} failed, {skipped} skipped");
     // A developer may have any version of etcd and no privileges, but CI must run every test.
@@ -74,7 +75,8 @@ fn main() -> Result<ExitCode> {
 
 /// Prints each result, and at the end again the names of the tests that did not pass.
 fn run_all(tests: &[Test], etcds: &BTreeMap<&str, &str>, is_interrupted: &AtomicBool) -> Vec<Verdict> {
-    let (started, (finished, results)) = (AtomicUsize::new(0), mpsc::channel());
+    let started = AtomicUsize::new(0);
+    let (finished, results) = mpsc::channel();
     let next = || tests.get(started.fetch_add(1, Ordering::Relaxed));
     thread::scope(|scope| {
         for finished in
@@ -88,7 +90,9 @@ fn run_all(tests: &[Test], etcds: &BTreeMap<&str, &str>, is_interrupted: &Atomic
                 }
             });
         }
-        let (mut verdicts, mut summary, mut programs) = (Vec::new(), String::new(), BTreeMap::new());
+        let mut verdicts = Vec::new();
+        let mut summary = String::new();
+        let mut programs = BTreeMap::new();
         for (test, took, outcome) in results {
             let cpu = outcome.as_ref().map_or(Duration::ZERO, |success| success.cpu).as_secs_f64();
             if outcome.is_err() && is_interrupted.load(Ordering::Relaxed) {

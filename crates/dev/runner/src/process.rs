@@ -33,7 +33,8 @@ pub(crate) fn run(mut command: Command, deadline: Duration, is_interrupted: &Ato
     fs::set_permissions(&directory, Permissions::from_mode(0o1777))?;
     command.env("TMPDIR", directory.path());
     command.stdin(Stdio::null()).stdout(file.try_clone()?).stderr(file.try_clone()?);
-    let (mut child, began) = (command.process_group(0).spawn()?, Instant::now());
+    let mut child = command.process_group(0).spawn()?;
+    let began = Instant::now();
     let pid = Pid::from_child(&child);
     // The process keeps its id until it is waited for, so no other group can have that id below.
     let peek = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;

@@ -42,7 +42,9 @@ pub(crate) fn list(messages: &str) -> Result<Vec<Test>> {
         for name in String::from_utf8(listed.stdout)?.lines().filter_map(|line| line.strip_suffix(": test")) {
             let id = format!("{label}::{name}");
             let group = group(&id).with_context(|| format!("groups.txt has no pattern for {id}"))?;
-            let (name, program, directory) = (name.to_owned(), program.clone(), directory.clone());
+            let name = name.to_owned();
+            let program = program.clone();
+            let directory = directory.clone();
             tests.push(Test { id, group, name, program, directory, built: built.clone() });
         }
     }

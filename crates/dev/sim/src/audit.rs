@@ -27,14 +27,19 @@ pub(crate) async fn check(world: &World, revision: i64) {
 
 /// Returns the last revision that is complete. A crash may lose the lines before a start.
 fn check_lines(world: &World, machine: &Machine, text: &str) -> i64 {
-    let (history, all) = (world.history.get(), (Bytes::new(), Bytes::from_static(&[0xff])));
+    let history = world.history.get();
+    let all = (Bytes::new(), Bytes::from_static(&[0xff]));
     // The changes of the revision `last` that have no line yet, unless a gap has that revision.
-    let (mut last, mut missing, mut is_in_gap) = (0, Vec::new(), false);
+    let mut last = 0;
+    let mut missing = Vec::new();
+    let mut is_in_gap = false;
     for line in text.lines().map(|line| serde_json::from_str::<Value>(line).expect("a line is JSON")) {
         match (line["event"].as_str(), line["revision"].as_i64()) {
             (Some("start"), Some(revision)) => {
                 check!(last == 0 || revision <= last, "{machine} lacks a gap before {line}");
-                (last, missing, is_in_gap) = (revision, Vec::new(), false);
+                last = revision;
+                missing = Vec::new();
+                is_in_gap = false;
             }
             (Some("gap"), Some(revision)) => {
                 let first = line["first_revision"].as_i64().expect("a gap has two ends");
@@ -42,7 +47,9 @@ fn check_lines(world: &World, machine: &Machine, text: &str) -> i64 {
                     first <= last + i64::from(missing.is_empty() || line["result"] == "not_recorded"),
                     "{machine} lacks audit lines before {line}"
                 );
-                (last, missing, is_in_gap) = (revision, Vec::new(), true);
+                last = revision;
+                missing = Vec::new();
+                is_in_gap = true;
             }
             (Some(event @ ("put" | "delete")), Some(revision)) if revision != last || !is_in_gap => {
                 if revision != last {
@@ -50,7 +57,9 @@ fn check_lines(world: &World, machine: &Machine, text: &str) -> i64 {
                         revision == last + 1 && missing.is_empty(),
                         "{machine} lacks audit lines before {line}"
                     );
-                    (last, missing, is_in_gap) = (revision, history.changes(&all, revision, revision), false);
+                    last = revision;
+                    missing = history.changes(&all, revision, revision);
+                    is_in_gap = false;
                 }
                 let key = line["key"].as_str().unwrap_or_default();
                 let found =

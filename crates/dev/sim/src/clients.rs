@@ -46,7 +46,9 @@ impl Caller {
         method: &str,
         request: &impl Message,
     ) -> Result<R, CallError> {
-        let (world, name, machine) = (self.world, &self.name, self.client.machine);
+        let world = self.world;
+        let name = &self.name;
+        let machine = self.client.machine;
         let patience = match self.patience {
             Some(patience) => patience,
             None if world.chance(world.scenario.impatience) => 1 + world.skewed(30),
@@ -78,10 +80,12 @@ pub(crate) async fn witness(world: &'static World, suspect: &'static Machine) {
     let (suspects, others): (Vec<_>, Vec<_>) =
         world.endpoints().into_iter().partition(|machine| machine.number == suspect.number);
     let caller = |machine| Caller::patient(world, "witness", Client::new(world, CLIENTS, machine));
-    let (uses_leases, mut questions) = (world.chance(50), JoinSet::new());
+    let uses_leases = world.chance(50);
+    let mut questions = JoinSet::new();
     while !others.is_empty() && !suspects.is_empty() {
         sleep(world.number(1..=world.scenario.heartbeat)).await;
-        let (mut writer, mut asker) = (caller(world.pick(&others)), caller(suspect));
+        let mut writer = caller(world.pick(&others));
+        let mut asker = caller(suspect);
         let change = async {
             if uses_leases {
                 writer.grant(1).await.map(|(id, _)| id)

@@ -172,7 +172,8 @@ fn frame(message: &impl Message) -> Bytes {
 
 fn status(world: &World, headers: &HeaderMap) -> CallError {
     let text = |name| headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
-    let (code, message) = (text("grpc-status"), text("grpc-message").replace("%20", " "));
+    let code = text("grpc-status");
+    let message = text("grpc-message").replace("%20", " ");
     // InvalidArgument, Unimplemented, Internal and DataLoss. No fault may cause them for a valid request.
     let is_fenced = !world.scenario.standbys.is_empty() && message == api::status::CORRUPT.text();
     let lacks_login = world.scenario.has_users && message.contains("user name is empty");

@@ -102,7 +102,8 @@ impl History {
 
     /// Records what a member commits to its state.
     pub(crate) fn committed(&mut self, tx: &WriteTx, state: &Arc<MemBackend>, cluster: usize) {
-        let (before, last) = (self.news, self.last());
+        let before = self.news;
+        let last = self.last();
         let mut revisions: BTreeMap<i64, Vec<KeyValue>> = BTreeMap::new();
         // The parts of a large delete count with the batch that has their revision.
         let puts = |name: &[u8]| {
@@ -182,7 +183,8 @@ impl History {
     fn check_leased_keys(&mut self, from: i64) {
         let range = ("l".into(), "m".into());
         let has_ended = |kv: &KeyValue| self.leases.get(&kv.lease).is_some_and(|lease| lease.ended.is_some());
-        let (mut by_clients, mut unused) = (Vec::new(), self.leased_key_deletes);
+        let mut by_clients = Vec::new();
+        let mut unused = self.leased_key_deletes;
         for deleted in self.changes(&range, from, self.last()).iter().filter(|change| change.version == 0) {
             let before = self.get(&deleted.key, deleted.mod_revision - 1);
             if !before.is_some_and(has_ended) && !by_clients.contains(&deleted.mod_revision) {

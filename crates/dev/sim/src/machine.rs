@@ -84,7 +84,8 @@ pub(crate) enum End {
 
 impl Machine {
     pub(crate) fn new(world: &'static World, number: usize, cluster: usize) -> &'static Self {
-        let (peer, client) = (vec![url(number, PEER_PORT)], vec![url(number, network::CLIENT_PORT)]);
+        let peer = vec![url(number, PEER_PORT)];
+        let client = vec![url(number, network::CLIENT_PORT)];
         let config = Config {
             name: format!("m{number}"),
             data_dir: PathBuf::from(format!("m{number}")),
@@ -189,11 +190,15 @@ impl Machine {
 
     /// Ends the faults of the process and its disks. A write that hangs or will fail needs a restart.
     pub(crate) fn heal(&self) {
-        let (mut state, scenario) = (self.state.get(), &self.world.scenario);
+        let mut state = self.state.get();
+        let scenario = &self.world.scenario;
         if state.has_failed_disk || state.slow_sync > scenario.request_timeout() {
             state.end = Some(End::Kill);
         }
-        (state.armed, state.pauses, state.disk_delay, state.slow_sync) = (None, 0, scenario.disk_delay, 0);
+        state.armed = None;
+        state.pauses = 0;
+        state.disk_delay = scenario.disk_delay;
+        state.slow_sync = 0;
     }
 
     /// Takes the machine away for ever.
@@ -233,8 +238,10 @@ impl Machine {
     /// faults and the operator do not know it.
     pub(crate) fn start_copy(&self, tells_its_url: bool) -> &'static Self {
         let copy = self.world.add_machine_to(self.cluster);
-        let (original, mut state) = (self.state.get(), copy.state.get());
-        let (from, to) = (original.config.data_dir.join("member"), state.config.data_dir.join("member"));
+        let original = self.state.get();
+        let mut state = copy.state.get();
+        let from = original.config.data_dir.join("member");
+        let to = state.config.data_dir.join("member");
         fs::create_dir_all(&to).expect("a directory can be created");
         for file in
             fs::read_dir(from).expect("the member has run").flatten().filter(|file| file.path().is_file())
@@ -247,7 +254,8 @@ impl Machine {
         state.config.initial_cluster = original.config.initial_cluster.replace(&self.peer_url(), &url);
         state.config.initial_advertise_peer_urls = vec![url];
         state.disks = original.disks.after_crash();
-        (state.is_enabled, state.is_retired) = (true, true);
+        state.is_enabled = true;
+        state.is_retired = true;
         copy
     }
 
@@ -308,7 +316,8 @@ impl Machine {
 
     /// Only a cause that the simulation has given may end a member.
     fn check_exit(&self, error: &Error) {
-        let (state, text) = (self.state.get(), error.to_string());
+        let state = self.state.get();
+        let text = error.to_string();
         // A new member gives up if it cannot ask the cluster, as in etcd.
         let is_joining = state.config.initial_cluster_state == ClusterState::Existing
             && [
@@ -339,7 +348,8 @@ impl Simulation for Machine {
     }
 
     fn sync_delay(&self) -> Duration {
-        let (delay, state) = (self.draw_delay(Work::Disk), self.state.get());
+        let delay = self.draw_delay(Work::Disk);
+        let state = self.state.get();
         delay + Duration::from_millis(state.slow_sync) + self.time_until(state.hangs_until.0)
     }
 
@@ -423,13 +433,16 @@ impl Process {
         if !state.is_enabled || !matches!(state.status, Status::Down { until } if until <= system::now()) {
             return;
         }
-        (state.status, state.end, state.has_failed_disk) = (Status::Starting, None, false);
+        state.status = Status::Starting;
+        state.end = None;
+        state.has_failed_disk = false;
         // A fault that was armed while the member was down is over.
         state.disks = state.disks.after_crash();
         drop(state);
         note!("the process starts");
-        let (runtime, (stop, stopped), (exited, exit)) =
-            (world::runtime(), oneshot::channel(), oneshot::channel());
+        let runtime = world::runtime();
+        let (stop, stopped) = oneshot::channel();
+        let (exited, exit) = oneshot::channel();
         runtime.spawn(async move { drop(exited.send(machine.run_member(stopped).await)) });
         self.running = Some(Running { runtime, stop: Some(stop), exit });
     }
@@ -437,7 +450,8 @@ impl Process {
     fn run(&mut self) {
         let (machine, Some(running)) = (self.machine, &mut self.running) else { return };
         let mut state = machine.state.get();
-        let (end, is_paused) = (state.end.take(), state.pauses > 0);
+        let end = state.end.take();
+        let is_paused = state.pauses > 0;
         self.lag += if is_paused && state.pause_stops_clock { 0 } else { machine.rate };
         drop(state);
         match end {
@@ -473,6 +487,7 @@ impl Process {
         state.disks = state.disks.after_crash();
         state.status = Status::Down { until: system::now() + restart_delay };
         drop(state);
-        (self.running, self.lag) = (None, 0);
+        self.running = None;
+        self.lag = 0;
     }
 }

@@ -66,7 +66,8 @@ struct Arguments {
 
 fn main() -> ExitCode {
     let Arguments { seed, seeds, from, planted, bug, child, quiet } = Arguments::parse();
-    let (seeds, bug) = (from..from.saturating_add(seeds), bug.as_deref());
+    let seeds = from..from.saturating_add(seeds);
+    let bug = bug.as_deref();
     let has_passed = match seed {
         Some(seed) if child => {
             // A new thread has not drawn the keys of its hash maps yet.

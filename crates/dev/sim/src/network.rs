@@ -191,7 +191,8 @@ impl Network {
 
     /// Returns the number of the pipe from the caller and the listener; `None` if there is no response.
     fn open(&mut self, route: Route, port: u16) -> io::Result<Option<(usize, Listening)>> {
-        let (back, now) = ((route.1, route.0), system::now());
+        let back = (route.1, route.0);
+        let now = system::now();
         if self.link(route).refused_until > now {
             return Err(ErrorKind::ConnectionRefused.into());
         }
@@ -200,7 +201,8 @@ impl Network {
             return Ok(None);
         }
         let listener = self.listeners.get(&(route.1, port)).filter(|listener| !listener.is_closed());
-        let (listener, number) = (listener.ok_or(ErrorKind::ConnectionRefused)?.clone(), self.next_pipe);
+        let listener = listener.ok_or(ErrorKind::ConnectionRefused)?.clone();
+        let number = self.next_pipe;
         self.pipes.extend([(number, Pipe::new(route)), (number + 1, Pipe::new(back))]);
         self.next_pipe += 2;
         Ok(Some((number, listener)))
@@ -233,7 +235,8 @@ impl Dial for Adapter {
         Box::pin(async move {
             let (to, port) =
                 url.trim_start_matches("http://10.0.0.").split_once(':').expect("a URL of a machine");
-            let (to, port) = (to.parse().expect("a machine"), port.parse().expect("a port"));
+            let to = to.parse().expect("a machine");
+            let port = port.parse().expect("a port");
             // The system goes on connecting while the caller does not poll.
             let mut attempt = JoinSet::new();
             attempt.spawn(connect(world, (machine, to), port));

@@ -95,10 +95,12 @@ pub(crate) async fn plan(world: &'static World) {
 
 /// Injects faults for a while, and returns when they have ended.
 async fn disturb(world: &'static World) {
-    let (scenario, mut active) = (&world.scenario, JoinSet::new());
+    let scenario = &world.scenario;
+    let mut active = JoinSet::new();
     let end = system::now() + scenario.duration / 4;
     while system::now() < end {
-        let (fault, target) = (world.pick(&scenario.faults), world.pick(&world.machines()));
+        let fault = world.pick(&scenario.faults);
+        let target = world.pick(&world.machines());
         let millis = faults::duration(world);
         note!("FAULT {fault:?} of {target} for {millis} ms");
         active.spawn(faults::disturb(world, fault, target, millis));
@@ -135,7 +137,8 @@ async fn replace(world: &'static World, old: &'static Machine) {
 
 /// Restarts a node with empty disks. If the others restart with it, only their disks know its first log.
 async fn lose_disks(world: &'static World, target: &'static Machine) {
-    let (mut machines, share) = (world.machines(), world.pick(&[0, 50, 100]));
+    let mut machines = world.machines();
+    let share = world.pick(&[0, 50, 100]);
     machines.retain(|machine| id(machine) == id(target) || world.chance(share));
     let _outages = join_all(machines.into_iter().map(|machine| machine.take_down(End::PowerLoss))).await;
     note!("FAULT {target} loses its disks");

@@ -107,8 +107,8 @@ impl Operator {
     /// Reads the members until one responds.
     pub(crate) async fn list(self) -> Vec<Member> {
         loop {
-            let (machine, request) =
-                (self.0.pick(&self.0.machines()), MemberListRequest { linearizable: true });
+            let machine = self.0.pick(&self.0.machines());
+            let request = MemberListRequest { linearizable: true };
             if let Ok(MemberListResponse { members, .. }) =
                 self.call(machine, "Cluster/MemberList", &request).await
             {
@@ -130,7 +130,8 @@ impl Operator {
 
     /// Fails unless `work` ends within the [`recovery_time`](Self::recovery_time).
     pub(crate) async fn in_time<T>(self, what: &str, work: impl Future<Output = T>) -> T {
-        let (limit, done) = (self.recovery_time(), timeout(self.recovery_time(), work).await);
+        let limit = self.recovery_time();
+        let done = timeout(self.recovery_time(), work).await;
         done.unwrap_or_else(|| {
             fail(format_args!("no progress: {what} takes more than {limit} ms without a fault"))
         })
@@ -180,9 +181,11 @@ impl Operator {
     pub(crate) async fn read_after_snapshot(self) {
         self.in_time("a read after a snapshot", self.read_after_return(25, 0)).await;
         // The leader ends any stream to a member that is two snapshots behind, which would hide a stream that hangs.
-        let (between, kept) = (self.0.scenario.snapshot_entries, self.0.scenario.kept_entries.min(10));
+        let between = self.0.scenario.snapshot_entries;
+        let kept = self.0.scenario.kept_entries.min(10);
         for _ in 0..6 {
-            let (missed, late) = (kept + self.0.number(between..=2 * between), self.0.number(0..=2));
+            let missed = kept + self.0.number(between..=2 * between);
+            let late = self.0.number(0..=2);
             self.in_time("a read after a purge", self.read_after_return(missed - late, late)).await;
         }
     }
@@ -203,7 +206,8 @@ impl Operator {
 
     /// Compacts at the last put, and waits until each member stores only the live keys.
     pub(crate) async fn compact_all(self) {
-        let (members, last) = (self.0.members(), self.0.history.get().last());
+        let members = self.0.members();
+        let last = self.0.history.get().last();
         let live = self.0.history.get().range(&("a".into(), "z".into()), last).len();
         while members.iter().any(|member| member.state.get().disks.state.changes() != live) {
             drop(self.caller(members[0]).compact_at(last).await);

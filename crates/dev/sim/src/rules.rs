@@ -42,14 +42,17 @@ impl Rules {
     /// Called while no change of the membership is in progress.
     pub(crate) fn learn_voters(&mut self, world: &World) {
         if self.voters.is_empty() {
-            (self.is_on, self.voters, self.since) = (true, world.voters(), system::now());
+            self.is_on = true;
+            self.voters = world.voters();
+            self.since = system::now();
             self.first_term = world.machines().into_iter().map(term).max().unwrap_or(0);
         }
     }
 
     fn check_majority(&self, rule: &str, agrees: impl Fn(&Machine) -> bool) {
         if self.voters.len() > 1 {
-            let (count, all) = (self.voters.iter().filter(|voter| agrees(voter)).count(), self.voters.len());
+            let count = self.voters.iter().filter(|voter| agrees(voter)).count();
+            let all = self.voters.len();
             check!(2 * count > all, "raft: {rule}, but only {count} of {all} voters have");
             trace::count(&format!("rule: {rule}"));
         }
@@ -75,7 +78,8 @@ impl Rules {
         let Some(last) = log.last().filter(|last| Some(*last) != before) else { return };
         for index in before.map_or(0, |before| before.index).min(last.index).max(1)..=last.index {
             let Some((term, entry)) = log.entry(index) else { continue };
-            let (position, hash) = (LogId { term, index }, xxh3_64(&entry));
+            let position = LogId { term, index };
+            let hash = xxh3_64(&entry);
             check!(
                 *self.entries.entry(position).or_insert(hash) == hash,
                 "raft: there are two entries {position}"

@@ -31,7 +31,8 @@ pub(crate) fn run(seed: u64, is_printed: bool) -> ! {
 }
 
 async fn plan(world: &'static World) {
-    let (scenario, operator) = (&world.scenario, Operator(world));
+    let scenario = &world.scenario;
+    let operator = Operator(world);
     let founders: Vec<_> = (0..scenario.founders).map(|_| world.add_machine()).collect();
     founders.iter().for_each(|machine| machine.enable(&founders, ClusterState::New));
     if scenario.auto_join && founders.len() >= 3 && world.chance(30) {
@@ -56,7 +57,8 @@ async fn plan(world: &'static World) {
 
 /// Starts the clients. The watchers go on to the end of the run.
 pub(crate) fn start_clients(world: &'static World) -> (JoinSet<()>, Vec<Arc<Watcher>>) {
-    let (scenario, mut clients) = (&world.scenario, JoinSet::new());
+    let scenario = &world.scenario;
+    let mut clients = JoinSet::new();
     for number in 1..=scenario.key_clients {
         clients.spawn(keys::run(Caller::new(world, format!("client {number}"))));
     }

@@ -149,8 +149,11 @@ impl Scenario {
     pub(crate) fn add_theme(&mut self, random: &mut Rng) {
         match random.u8(..10) {
             0 => {
-                (self.has_users, self.request_bytes) = (true, 1 << 20);
-                (self.auto_join, self.observers, self.has_priorities) = (false, 0, false);
+                self.has_users = true;
+                self.request_bytes = 1 << 20;
+                self.auto_join = false;
+                self.observers = 0;
+                self.has_priorities = false;
                 self.faults.retain(|fault| fault.is_disturbance());
                 self.faults.push(pick(random, &[Fault::Isolate, Fault::SlowLinks, Fault::Kill]));
             }
@@ -162,13 +165,17 @@ impl Scenario {
     /// Adds a fault of one to three hours. The clients call rarely.
     pub(crate) fn add_hours(&mut self, random: &mut Rng) {
         self.add_scene(Scene::LongFault, random);
-        (self.long_fault, self.think, self.progress_interval) =
-            (random.u64(3_600_000..=10_800_000), 120_000, 600_000);
-        (self.lease_holders, self.observers, self.has_many_keys) = (0, 0, false);
+        self.long_fault = random.u64(3_600_000..=10_800_000);
+        self.think = 120_000;
+        self.progress_interval = 600_000;
+        self.lease_holders = 0;
+        self.observers = 0;
+        self.has_many_keys = false;
     }
 
     fn add_scene(&mut self, scene: Scene, random: &mut Rng) {
-        (self.scene, self.duration) = (Some(scene), random.u64(..self.duration / 2));
+        self.scene = Some(scene);
+        self.duration = random.u64(..self.duration / 2);
         // As in etcd, the alarm of a member that never returns needs an operator.
         self.faults.retain(|fault| {
             *fault != Fault::FillDisks && (scene == Scene::AnyMoment || fault.is_disturbance())
@@ -177,17 +184,28 @@ impl Scenario {
         self.founders = pick(random, scene.founders());
         match scene {
             Scene::Snapshot => {
-                (self.snapshot_entries, self.kept_entries) = (3, 0);
+                self.snapshot_entries = 3;
+                self.kept_entries = 0;
                 // A snapshot that fits into the socket is sent at once, so no fault could interrupt it.
-                (self.socket_bytes, self.value_bytes, self.request_bytes) = (2048, 600, 1 << 20);
+                self.socket_bytes = 2048;
+                self.value_bytes = 600;
+                self.request_bytes = 1 << 20;
             }
-            Scene::Replacement => (self.auto_join, self.observers) = (false, 0),
-            Scene::TransferAndRemoval => (self.auto_join, self.observers, self.busy) = (false, 0, 90),
+            Scene::Replacement => {
+                self.auto_join = false;
+                self.observers = 0;
+            }
+            Scene::TransferAndRemoval => {
+                self.auto_join = false;
+                self.observers = 0;
+                self.busy = 90;
+            }
             _ => {}
         }
         if scene == Scene::SlowDisks || scene == Scene::AnyMoment && random.u8(..3) == 0 {
             // With tiny batches, a slow disk could not keep up with any load.
-            (self.limits, self.has_priorities) = (0, false);
+            self.limits = 0;
+            self.has_priorities = false;
             self.slow_sync = random.u64(self.election * 2 / 3..=2 * self.election);
         }
     }
@@ -197,7 +215,9 @@ impl Scenario {
         self.founders = pick(random, &[1, 3]);
         self.standbys = pick(random, &[&[1][..], &[3], &[3], &[1, 1]]).to_vec();
         self.has_etcd = self.standbys.len() == 1 && random.bool();
-        (self.auto_join, self.observers, self.has_priorities) = (false, 0, false);
+        self.auto_join = false;
+        self.observers = 0;
+        self.has_priorities = false;
         self.faults.retain(|fault| fault.is_disturbance());
         self.faults.push(pick(random, &[Fault::Isolate, Fault::HoldConnections, Fault::Kill, Fault::Pause]));
         self.fault_interval = pick(random, &[1000, 2500, 8000]);

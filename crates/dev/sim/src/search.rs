@@ -75,7 +75,9 @@ fn run_all(
     run: impl Fn(u64) -> Verdict + Sync,
     take: impl FnMut(Verdict) -> bool + Send,
 ) {
-    let (seeds, take, is_over) = (Mutex::new(seeds), Mutex::new(take), AtomicBool::new(false));
+    let seeds = Mutex::new(seeds);
+    let take = Mutex::new(take);
+    let is_over = AtomicBool::new(false);
     let next = || seeds.lock().ok()?.next().filter(|_| !is_over.load(Ordering::Relaxed));
     thread::scope(|scope| {
         for _ in 0..thread::available_parallelism().map_or(1, usize::from) {
@@ -110,11 +112,15 @@ pub(crate) fn sweep(seeds: Range<u64>, bug: Option<&str>) -> bool {
         }
         verdict
     };
-    let (began, mut counts) = (Instant::now(), BTreeMap::<String, u64>::new());
-    let (mut runs, mut failures, mut virtual_millis) = (0, 0, 0);
+    let began = Instant::now();
+    let mut counts = BTreeMap::<String, u64>::new();
+    let mut runs = 0;
+    let mut failures = 0;
+    let mut virtual_millis = 0;
     run_all(pinned().filter(|seed| !seeds.contains(seed)).chain(seeds.clone()), run_and_repeat, |verdict| {
         let Verdict { seed, finding, output, .. } = verdict;
-        (runs, virtual_millis) = (runs + 1, virtual_millis + verdict.virtual_millis);
+        runs += 1;
+        virtual_millis += verdict.virtual_millis;
         for (count, what) in output.lines().filter_map(|line| line.strip_prefix("count ")?.split_once(' ')) {
             *counts.entry(what.to_owned()).or_default() += count.parse().unwrap_or(0);
         }
@@ -135,7 +141,8 @@ pub(crate) fn sweep(seeds: Range<u64>, bug: Option<&str>) -> bool {
         true
     });
     counts.iter().for_each(|(what, count)| println!("{count:10} {what}"));
-    let (simulated, took) = (virtual_millis / 1000, began.elapsed().as_secs());
+    let simulated = virtual_millis / 1000;
+    let took = began.elapsed().as_secs();
     let passed = runs - failures;
     println!("{passed} seeds passed, {failures} failed; {simulated} s of virtual time took {took} s");
     failures == 0

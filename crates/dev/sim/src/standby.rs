@@ -120,7 +120,8 @@ fn start_standby(world: &'static World, cluster: usize, members: usize) {
         machine.enable(&machines[..1], ClusterState::New);
         let source = urls_of(world, 0);
         let config = &mut machine.state.get().config;
-        (config.auto_join, config.standby.of) = (true, source);
+        config.auto_join = true;
+        config.standby.of = source;
     }
 }
 
@@ -140,7 +141,8 @@ fn standbys(world: &World) -> Vec<usize> {
 
 /// Injects one fault, and returns when it has ended.
 async fn disturb(world: &'static World, target: &'static Machine) {
-    let (fault, millis) = (world.pick(&world.scenario.faults), faults::duration(world));
+    let fault = world.pick(&world.scenario.faults);
+    let millis = faults::duration(world);
     note!("FAULT {fault:?} of {target} for {millis} ms");
     let mut witness = JoinSet::new();
     if world.chance(40) {
@@ -156,7 +158,8 @@ async fn promote_some(world: &'static World) {
         chosen = vec![world.pick(&chosen)];
     }
     let promoters: Vec<_> = chosen.iter().map(|cluster| world.pick(&members_of(world, *cluster))).collect();
-    let (step, latency) = (world.scenario.latency + world.scenario.disk_delay, world.scenario.latency);
+    let step = world.scenario.latency + world.scenario.disk_delay;
+    let latency = world.scenario.latency;
     // A new standby would refuse to copy a fenced source.
     if !world.history.get().roles.are_all_founded() {
         return;

@@ -79,7 +79,8 @@ pub(crate) fn enter(machine: usize) {
 }
 
 pub(crate) fn line(text: fmt::Arguments<'_>) {
-    let (now, text) = (system::now(), text.to_string());
+    let now = system::now();
+    let text = text.to_string();
     let trace = &mut *trace();
     let machine = if trace.machine == 0 { String::new() } else { format!("m{}", trace.machine) };
     let line = format!("{:3}.{:03} {machine:3} {text}\n", now / 1000, now % 1000);
@@ -154,7 +155,8 @@ impl Subscriber for MemberLog {
     }
 
     fn event(&self, event: &Event<'_>) {
-        let (mut message, mut fields) = (String::new(), String::new());
+        let mut message = String::new();
+        let mut fields = String::new();
         event.record(&mut |field: &Field, value: &dyn fmt::Debug| match field.name() {
             "message" => message = format!("{value:?}"),
             name => write!(fields, " {name}={value:?}").expect("a string grows"),

@@ -24,7 +24,8 @@ const WIRE_ONLY: (&str, &str) = ("Request", "author");
 /// Generates the code; with `check`, only compares it with the committed code. Unchanged files are not
 /// written, so that cargo does not rebuild their dependents.
 pub(crate) fn run(root: &Path, check: bool) -> Result<(), String> {
-    let (fresh, committed) = (root.join("target/codegen"), root.join("crates/api/src/generated"));
+    let fresh = root.join("target/codegen");
+    let committed = root.join("crates/api/src/generated");
     // Files of an earlier run would be taken for generated ones.
     if fresh.exists() {
         fs::remove_dir_all(&fresh).map_err(|e| format!("empty {}: {e}", fresh.display()))?;
@@ -108,7 +109,8 @@ mod tests {
     #[test]
     fn a_file_that_is_no_longer_generated_is_stale() {
         let dir = std::env::temp_dir().join(format!("etcd-rs-xtask-{}", std::process::id()));
-        let (fresh, committed) = (dir.join("fresh"), dir.join("committed"));
+        let fresh = dir.join("fresh");
+        let committed = dir.join("committed");
         for (path, text) in [
             (fresh.join("same"), "1"),
             (fresh.join("changed"), "2"),

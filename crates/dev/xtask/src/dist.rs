@@ -74,7 +74,8 @@ pub(crate) fn run(root: &Path, program: &Path, out: &Path) -> Result<(), String>
         licenses: licenses::of_program(root, &crates.of_others)?,
         program,
     };
-    let (arch, debian_arch) = (input.program.arch, input.program.debian_arch);
+    let arch = input.program.arch;
+    let debian_arch = input.program.debian_arch;
     let name = format!("etcd-rs-{VERSION}-linux-{arch}");
     let tarball = gzip(&tarball(&input)?.tar(&format!("{name}/"), input.time)?)?;
     let tags = image::tags(&input)?;
@@ -109,7 +110,8 @@ fn tarball(input: &Input) -> Result<Tree, String> {
     tree.file("share/etcd-rs/kubeadm-backup.yaml", 0o644, input.contrib("kubeadm-backup.yaml")?);
     completions(input, &mut tree, "share", "site-functions")?;
     for service in ["etcd-rs", "etcd-rs-backup"] {
-        let (unit, settings) = (format!("{service}.service"), format!("{service}.env"));
+        let unit = format!("{service}.service");
+        let settings = format!("{service}.env");
         let text = unit_for_tarball(&String::from_utf8_lossy(&input.contrib(&unit)?));
         tree.file(&format!("lib/systemd/system/{unit}"), 0o644, text);
         tree.file(&format!("share/etcd-rs/{settings}"), 0o644, input.contrib(&settings)?);
@@ -161,7 +163,8 @@ fn system_files(input: &Input, zsh: &str) -> Result<Tree, String> {
     let mut tree = common_files(input, "usr/")?;
     // The settings of the backup contain credentials.
     for (service, mode) in [("etcd-rs", 0o644), ("etcd-rs-backup", 0o600)] {
-        let (unit, settings) = (format!("{service}.service"), format!("{service}.env"));
+        let unit = format!("{service}.service");
+        let settings = format!("{service}.env");
         tree.file(&format!("usr/lib/systemd/system/{unit}"), 0o644, input.contrib(&unit)?);
         tree.file(&format!("etc/etcd-rs/{settings}"), mode, input.contrib(&settings)?);
     }

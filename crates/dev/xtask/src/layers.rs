@@ -129,9 +129,11 @@ fn paths(text: &str, module: &[String]) -> Vec<Vec<String>> {
             }
             // A list may go on over several lines.
             let start = line.as_ptr() as usize - text.as_ptr() as usize + at;
-            let (mut rest, mut base) = (&text[start..], module.to_vec());
+            let mut rest = &text[start..];
+            let mut base = module.to_vec();
             if let Some(after) = rest.strip_prefix("crate::") {
-                (rest, base) = (after, Vec::new());
+                rest = after;
+                base = Vec::new();
             }
             while let Some(after) = rest.strip_prefix("super::") {
                 base.pop();
@@ -194,7 +196,8 @@ fn circles(imports: &Imports) -> Vec<Vec<&Vec<String>>> {
 
 /// Every module that `from` uses, directly or by way of others.
 fn reach<'a>(imports: &'a Imports, from: &Vec<String>) -> BTreeSet<&'a Vec<String>> {
-    let (mut reached, mut next) = (BTreeSet::new(), vec![from]);
+    let mut reached = BTreeSet::new();
+    let mut next = vec![from];
     while let Some(module) = next.pop() {
         let used = imports.get(module).into_iter().flatten();
         next.extend(used.filter(|used| reached.insert(*used)).collect::<Vec<_>>());

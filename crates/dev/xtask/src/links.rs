@@ -51,7 +51,8 @@ fn resolve(page: &str, link: &str) -> Option<String> {
 
 /// The anchors that GitHub gives to the headings.
 fn anchors(text: &str) -> BTreeSet<String> {
-    let (mut anchors, mut words) = (BTreeSet::new(), String::new());
+    let mut anchors = BTreeSet::new();
+    let mut words = String::new();
     for event in Parser::new(text) {
         match event {
             Event::Start(Tag::Heading { .. }) => words.clear(),
@@ -59,7 +60,8 @@ fn anchors(text: &str) -> BTreeSet<String> {
             Event::End(TagEnd::Heading(_)) => {
                 let mut first = words.to_lowercase().replace(' ', "-");
                 first.retain(|letter| letter.is_alphanumeric() || "-_".contains(letter));
-                let (mut anchor, mut repeats) = (first.clone(), 0);
+                let mut anchor = first.clone();
+                let mut repeats = 0;
                 while !anchors.insert(anchor) {
                     repeats += 1;
                     anchor = format!("{first}-{repeats}");
@@ -78,7 +80,8 @@ mod tests {
     fn is_reported(text: &str) -> bool {
         let file = |path: &str, text: &str| File { path: path.to_owned(), text: text.to_owned() };
         let target = file("b.md", "# The `Db`'s size\n## Twice\n## Twice\n```\n# comment\n```\n");
-        let (files, mut violations) = ([file("docs/a.md", &format!("# Own\n{text}")), target], Vec::new());
+        let files = [file("docs/a.md", &format!("# Own\n{text}")), target];
+        let mut violations = Vec::new();
         check(Path::new(env!("CARGO_MANIFEST_DIR")), &files, &mut violations);
         !violations.is_empty()
     }

@@ -115,8 +115,8 @@ fn add_messages(scope: &str, items: &[Item], facts: &mut WireFacts) {
 /// The number and the encoding of a field. A `oneof` has none, since its variants have their own.
 fn wire(attributes: &[Attribute], of: &Type) -> Option<String> {
     let prost = attributes.iter().find(|attribute| attribute.path().is_ident("prost"))?;
-    let (arguments, of) =
-        (prost.meta.require_list().ok()?.tokens.to_string(), of.to_token_stream().to_string());
+    let arguments = prost.meta.require_list().ok()?.tokens.to_string();
+    let of = of.to_token_stream().to_string();
     let arguments =
         arguments.replace([' ', '\n', '"'], "").replace("bytes=bytes", "bytes").replace("bytes=vec", "bytes");
     let message = of.rsplit(|c: char| !c.is_alphanumeric()).find(|word| !word.is_empty())?;

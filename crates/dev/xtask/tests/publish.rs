@@ -70,7 +70,8 @@ fn write_workspace(root: &Path) {
     fs::write(root.join("Cargo.toml"), "[workspace]\nresolver = '3'\nmembers = ['crates/*']\n").unwrap();
     let mut dependency = String::new();
     for name in CRATES.into_iter().chain(["private"]) {
-        let (folder, publish) = (root.join("crates").join(name), name != "private");
+        let folder = root.join("crates").join(name);
+        let publish = name != "private";
         let package = format!("name = '{name}'\nversion = '1.0.0'\nedition = '2024'\npublish = {publish}");
         fs::create_dir_all(folder.join("src")).unwrap();
         fs::write(folder.join("src/lib.rs"), "").unwrap();
@@ -84,8 +85,10 @@ fn write_workspace(root: &Path) {
 
 #[test]
 fn a_release_waits_for_the_rate_limit_and_resumes_after_a_failure() {
-    let (directory, listener) = (tempfile::tempdir().unwrap(), TcpListener::bind("127.0.0.1:0").unwrap());
-    let (root, url) = (directory.path(), format!("http://{}", listener.local_addr().unwrap()));
+    let directory = tempfile::tempdir().unwrap();
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let root = directory.path();
+    let url = format!("http://{}", listener.local_addr().unwrap());
     write_workspace(root);
     let index = format!("sparse+{url}/");
     let registry =
@@ -111,7 +114,8 @@ fn a_release_waits_for_the_rate_limit_and_resumes_after_a_failure() {
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../scripts/publish");
     for (succeeds, published) in [(false, &CRATES[..2]), (true, &CRATES[..]), (true, &CRATES[..])] {
         let output = run(&script, &["mock"]);
-        let (mut registry, log) = (registry.lock().unwrap(), String::from_utf8_lossy(&output.stderr));
+        let mut registry = registry.lock().unwrap();
+        let log = String::from_utf8_lossy(&output.stderr);
         assert_eq!(output.status.success(), succeeds, "{log}");
         assert_eq!(registry.names, published, "{log}");
         registry.broken_crate = None;

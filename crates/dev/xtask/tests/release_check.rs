@@ -33,8 +33,8 @@ struct CheckRun {
 
 impl Checkout {
     fn new() -> Self {
-        let (checkout, root) =
-            (Self(TempDir::new().unwrap()), Path::new(env!("CARGO_MANIFEST_DIR")).join("../../.."));
+        let checkout = Self(TempDir::new().unwrap());
+        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../..");
         // Only `cp` writes what runs, because the fork of another test could keep a file of this process busy.
         checkout.shell(&format!(
             "mkdir -p bin repo/scripts && cp '{0}/Makefile' repo && cp '{0}/scripts/release-check' repo/scripts",

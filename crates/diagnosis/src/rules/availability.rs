@@ -16,8 +16,8 @@ const HARMLESS: [&str; 2] = ["OK", "OutOfRange"];
 const STANDBY_LAG_SECONDS: f64 = 5.0;
 
 pub(super) fn quorum(cluster: &ClusterFacts) -> Vec<Finding> {
-    let (all, responding) =
-        (voters(cluster).count(), voters(cluster).filter(|voter| voter.responds()).count());
+    let all = voters(cluster).count();
+    let responding = voters(cluster).filter(|voter| voter.responds()).count();
     let see_others = "Fix the other findings first. The members' logs say what they wait for.";
     vec![match (cluster.is_partial, &cluster.read) {
         (true, None) => {

@@ -42,7 +42,8 @@ pub(super) fn certificates(cluster: &ClusterFacts, member: &SurveyedMember) -> F
 
 fn validity(facts: &MemberFacts, certificate: &Certificate) -> Option<Finding> {
     let Certificate { source, subject, not_before, not_after, is_spare } = certificate;
-    let (left, age) = (*not_after as f64 - facts.now as f64, facts.now as f64 - *not_before as f64);
+    let left = *not_after as f64 - facts.now as f64;
+    let age = facts.now as f64 - *not_before as f64;
     let name = format!("the certificate {subject:?} in {source}");
     if age < 0.0 && !is_spare {
         let text = format!("{name} is not valid before {}", tls::date(*not_before));

@@ -137,7 +137,8 @@ impl View<'_> {
     }
 
     fn foreign(&self, visit: &Visit, other: &Responder) -> Finding {
-        let (url, (home_url, home)) = (&visit.url, self.home);
+        let url = &visit.url;
+        let (home_url, home) = self.home;
         if !visit.is_given {
             // Through a port forward, a member's loopback address is another one than this client's.
             if is_local(url) && self.detours().next().is_some() {

@@ -16,7 +16,8 @@ const CLIENT_BYTES: f64 = 1e6;
 const LEAK: f64 = 10_000.0;
 
 pub(super) fn watchers(cluster: &ClusterFacts, member: &SurveyedMember) -> Found {
-    let (slow, mut findings) = (member.facts.slow_watchers?, Vec::new());
+    let slow = member.facts.slow_watchers?;
+    let mut findings = Vec::new();
     if slow > 0.0 {
         let text = format!("{} not keeping up with the events", count(slow, "watcher is", "watchers are"));
         let action = "Look for a paused or overloaded client. A compaction cancels watchers that are behind.";
@@ -60,13 +61,15 @@ pub(super) fn leases(cluster: &ClusterFacts, member: &SurveyedMember) -> Found {
 pub(super) fn clients(cluster: &ClusterFacts, member: &SurveyedMember) -> Found {
     let own = member.facts.clients.as_ref()?;
     let mut sums: BTreeMap<&str, (f64, f64)> = BTreeMap::new();
-    let (mut all_calls, mut all_bytes) = (0.0, 0.0);
+    let mut all_calls = 0.0;
+    let mut all_bytes = 0.0;
     for ClientRate { name, calls, bytes } in
         cluster.members.iter().flat_map(|any| &any.facts.clients).flatten()
     {
         let sum = sums.entry(name).or_default();
         *sum = (sum.0 + calls, sum.1 + bytes);
-        (all_calls, all_bytes) = (all_calls + calls, all_bytes + bytes);
+        all_calls += calls;
+        all_bytes += bytes;
     }
     let severity = by_harm(cluster);
     let dominant = |client: &ClientRate| {
@@ -77,7 +80,8 @@ pub(super) fn clients(cluster: &ClusterFacts, member: &SurveyedMember) -> Found 
         ];
         let (what, here, sum, all, _) =
             kinds.into_iter().find(|(_, _, sum, all, min)| sum >= min && *sum > 0.6 * all)?;
-        let (name, percent) = (&client.name, 100.0 * sum / all);
+        let name = &client.name;
+        let percent = 100.0 * sum / all;
         let text =
             format!("{name} causes {percent:.0} % of all {what}: {calls:.0} calls/s, {}/s", size(bytes));
         (here >= 0.1 * sum)

@@ -19,7 +19,9 @@ pub fn is_filling(facts: &MemberFacts) -> bool {
 }
 
 pub(super) fn quota(cluster: &ClusterFacts, member: &SurveyedMember) -> Found {
-    let (facts, quota, mut findings) = (&member.facts, member.facts.quota?, Vec::new());
+    let facts = &member.facts;
+    let quota = member.facts.quota?;
+    let mut findings = Vec::new();
     if let Some(severity) = grade(quota.percent(), QUOTA_PERCENT, 95.0) {
         let defragment = format!("Run `defrag` on this member, which frees {}.", size(facts.fragmented));
         let (cause, action) = match facts
@@ -111,7 +113,8 @@ pub(super) fn files(_: &ClusterFacts, member: &SurveyedMember) -> Found {
 }
 
 pub(super) fn compaction(cluster: &ClusterFacts, member: &SurveyedMember) -> Found {
-    let (facts, history) = (&member.facts, member.facts.history?);
+    let facts = &member.facts;
+    let history = member.facts.history?;
     let action = "Set --auto-compaction-retention, unless a client such as Kubernetes compacts.";
     if history.is_automatic {
         return FINE;

@@ -130,7 +130,8 @@ pub(super) fn limits(cluster: &ClusterFacts, member: &SurveyedMember) -> Found {
 pub(super) fn clocks(cluster: &ClusterFacts, member: &SurveyedMember) -> Found {
     let mut clocks: Vec<_> = cluster.members.iter().filter_map(|any| Some((any.clock?, &any.name))).collect();
     clocks.sort_unstable();
-    let (own, (usual, other)) = (member.clock?, *clocks.get(clocks.len() / 2)?);
+    let own = member.clock?;
+    let (usual, other) = *clocks.get(clocks.len() / 2)?;
     let severity = match own.abs_diff(usual) {
         ..10 => return FINE,
         10..60 => Advice,

@@ -108,14 +108,19 @@ mod tests {
 
     #[test]
     fn a_dropped_transaction_restores_leases_keys_and_expiries() {
-        let (old, new, key, at) = (LeaseId::new(1), LeaseId::new(2), Bytes::from("a"), Duration::from_secs);
-        let (backend, mut tx) = (MemBackend::new(), WriteTx::new());
+        let old = LeaseId::new(1);
+        let new = LeaseId::new(2);
+        let key = Bytes::from("a");
+        let at = Duration::from_secs;
+        let backend = MemBackend::new();
+        let mut tx = WriteTx::new();
         Lessor::open(&backend, Options::default()).unwrap().grant(&mut tx, old, 1000, at(0)).unwrap();
         backend.commit(tx).unwrap();
         for steps in 0..=5 {
             let keys = [(old, "a"), (old, "b")];
             let mut lessor = Lessor::open_primary(&backend, Options::default(), keys, at(0)).unwrap();
-            let (mut txn, tx) = (lessor.begin(), &mut WriteTx::new());
+            let mut txn = lessor.begin();
+            let tx = &mut WriteTx::new();
             for step in 0..steps {
                 let done = match step {
                     0 => txn.grant(tx, new, 5, at(1)).map(drop),

@@ -61,7 +61,8 @@ impl Builder {
             self.end_leaf();
         }
         self.leaves.extend(next.leaves);
-        (self.leaf, self.separator) = (next.leaf, next.separator);
+        self.leaf = next.leaf;
+        self.separator = next.separator;
     }
 
     pub(crate) fn finish(mut self) -> Tree {
@@ -76,7 +77,8 @@ impl Builder {
                 let children = rest.len().div_ceil(nodes - at);
                 let mut group = rest.by_ref().take(children);
                 let (before, first) = group.next().expect("every node gets a child");
-                let (mut separators, mut children) = (Keys::default(), Vec::with_capacity(children));
+                let mut separators = Keys::default();
+                let mut children = Vec::with_capacity(children);
                 children.push(first);
                 for (separator, child) in group {
                     separators.push(&separator);

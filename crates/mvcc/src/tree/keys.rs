@@ -48,7 +48,8 @@ impl Keys {
         let Some(rest) = key.strip_prefix(prefix) else {
             return Err(if key < prefix { 0 } else { self.len() });
         };
-        let (mut low, mut high) = (0, self.len());
+        let mut low = 0;
+        let mut high = self.len();
         while low < high {
             let middle = usize::midpoint(low, high);
             match self.suffix(middle).cmp(rest) {
@@ -175,7 +176,8 @@ mod tests {
             keys in prop::collection::vec(prop::collection::vec(prop::sample::select(b"ab\0".to_vec()), 0..5), 1..40),
             removed in prop::collection::vec(any::<prop::sample::Index>(), 0..20),
         ) {
-            let (mut packed, mut model) = (Keys::default(), BTreeSet::new());
+            let mut packed = Keys::default();
+            let mut model = BTreeSet::new();
             for key in &keys {
                 if let Err(at) = packed.find(key) {
                     packed.insert(at, key);

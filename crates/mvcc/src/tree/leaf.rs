@@ -103,7 +103,8 @@ impl Varints {
 
     #[inline]
     fn meta(meta: &KeyMeta) -> Self {
-        let (main, sub) = (meta.mod_revision.main(), meta.mod_revision.sub());
+        let main = meta.mod_revision.main();
+        let sub = meta.mod_revision.sub();
         let [main, sub, age, version, lease] =
             [main, sub, main.wrapping_sub(meta.create_revision), meta.version, meta.lease.get()]
                 .map(i64::cast_unsigned);
@@ -125,7 +126,8 @@ impl Varints {
 /// Reads a number. It is zero at the end of the bytes.
 #[inline]
 fn number(bytes: &mut &[u8]) -> u64 {
-    let (mut number, mut shift) = (0, 0);
+    let mut number = 0;
+    let mut shift = 0;
     while let [byte, rest @ ..] = *bytes {
         *bytes = rest;
         number |= u64::from(byte & 0x7f) << shift;
@@ -246,7 +248,8 @@ impl Leaf {
 
     /// Compares only with the entries that differ from their predecessor where the key does.
     pub(super) fn find(&self, key: &[u8]) -> Place {
-        let (mut offset, mut matched) = (0, 0);
+        let mut offset = 0;
+        let mut matched = 0;
         for rank in 0..self.keys {
             let entry = self.entry(offset);
             if entry.shared < matched {
@@ -276,36 +279,47 @@ impl Leaf {
 
     /// This leaf with a new key, or with new metadata for an old one.
     pub(super) fn with(&self, place: &Place, key: &[u8], meta: &KeyMeta) -> Self {
-        let (mut keys, mut bytes) = (self.keys + 1, self.bytes + (key.len() + meta.value_size) as u64);
-        let (mut next_head, mut rest) = (Varints::of(&[]), place.offset);
+        let mut keys = self.keys + 1;
+        let mut bytes = self.bytes + (key.len() + meta.value_size) as u64;
+        let mut next_head = Varints::of(&[]);
+        let mut rest = place.offset;
         if place.is_found {
             let old = self.entry(place.offset);
-            (keys, bytes, rest) = (self.keys, bytes - old.bytes(), old.end);
+            keys = self.keys;
+            bytes -= old.bytes();
+            rest = old.end;
         } else if place.rank < self.keys {
             let next = self.entry(place.offset);
             let suffix = &next.suffix[place.shared[1] - next.shared..];
             next_head = Varints::head(place.shared[1], suffix, next.meta);
             rest = next.end - next.meta.len() - suffix.len();
         }
-        let (suffix, meta) = (&key[place.shared[0]..], Varints::meta(meta));
+        let suffix = &key[place.shared[0]..];
+        let meta = Varints::meta(meta);
         let head = Varints::head(place.shared[0], suffix, meta.get());
-        let (before, after) = (&self.entries[..place.offset], &self.entries[rest..]);
+        let before = &self.entries[..place.offset];
+        let after = &self.entries[rest..];
         Self::new(&[before, head.get(), suffix, meta.get(), next_head.get(), after], keys, bytes, &self.meter)
     }
 
     /// This leaf without the keys of these ranks.
     pub(super) fn without(&self, ranks: Range<usize>) -> Self {
         let start = (0..ranks.start).fold(0, |offset, _| self.entry(offset).end);
-        let (before, keys) = (&self.entries[..start], self.keys - ranks.len());
+        let before = &self.entries[..start];
+        let keys = self.keys - ranks.len();
         // The next key takes over the bytes that it shared only with the removed ones.
-        let (mut offset, mut bytes, mut shared, mut suffix) = (start, self.bytes, usize::MAX, Vec::new());
+        let mut offset = start;
+        let mut bytes = self.bytes;
+        let mut shared = usize::MAX;
+        let mut suffix = Vec::new();
         for rank in ranks.start..self.keys {
             let entry = self.entry(offset);
             shared = shared.min(entry.shared);
             suffix.truncate(entry.shared - shared);
             suffix.extend_from_slice(entry.suffix);
             if rank == ranks.end {
-                let (head, after) = (Varints::head(shared, &suffix, entry.meta), &self.entries[entry.end..]);
+                let head = Varints::head(shared, &suffix, entry.meta);
+                let after = &self.entries[entry.end..];
                 return Self::new(
                     &[before, head.get(), &suffix, entry.meta, after],
                     keys,
@@ -313,7 +327,8 @@ impl Leaf {
                     &self.meter,
                 );
             }
-            (offset, bytes) = (entry.end, bytes - entry.bytes());
+            offset = entry.end;
+            bytes -= entry.bytes();
         }
         Self::new(&[before], keys, bytes, &self.meter)
     }
@@ -325,7 +340,8 @@ impl Leaf {
         {
             return None;
         }
-        let (mut writer, mut buffer) = (LeafWriter::default(), KeyBuffer::default());
+        let mut writer = LeafWriter::default();
+        let mut buffer = KeyBuffer::default();
         self.items().chain(next.items()).for_each(|item| writer.push(item.key(&mut buffer), &item.meta()));
         Some(writer.take(&self.meter))
     }
@@ -333,7 +349,8 @@ impl Leaf {
     /// # Panics
     /// The keys do not ascend within `from..to`, or are not encoded as a search expects.
     pub(super) fn check_invariants(&self, from: Option<&[u8]>, to: Option<&[u8]>) {
-        let (mut writer, mut buffer) = (LeafWriter::default(), KeyBuffer::default());
+        let mut writer = LeafWriter::default();
+        let mut buffer = KeyBuffer::default();
         for item in self.items() {
             let key = item.key(&mut buffer);
             assert!(from.is_none_or(|from| from <= key), "key {key:?} is left of its separator");
@@ -380,7 +397,8 @@ impl LeafWriter {
 
     pub(super) fn push(&mut self, key: &[u8], meta: &KeyMeta) {
         let shared = if self.keys == 0 { 0 } else { common_len(&self.last, key) };
-        let (suffix, numbers) = (&key[shared..], Varints::meta(meta));
+        let suffix = &key[shared..];
+        let numbers = Varints::meta(meta);
         Varints::head(shared, suffix, numbers.get()).append_to(&mut self.entries);
         self.entries.extend_from_slice(suffix);
         numbers.append_to(&mut self.entries);
@@ -399,7 +417,8 @@ impl LeafWriter {
         let mut leaf = Leaf::new(&[&self.entries], self.keys, self.bytes, meter);
         leaf.may_have_leases = std::mem::take(&mut self.has_leases);
         self.entries.clear();
-        (self.keys, self.bytes) = (0, 0);
+        self.keys = 0;
+        self.bytes = 0;
         leaf
     }
 }

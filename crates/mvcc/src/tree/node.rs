@@ -185,7 +185,9 @@ impl Node {
             }
             Self::Inner(inner) => Arc::make_mut(inner),
         };
-        let (mut at, mut first, mut cut) = (0, 0, [None; 2]);
+        let mut at = 0;
+        let mut first = 0;
+        let mut cut = [None; 2];
         while first < ranks.end {
             let keys = inner.sizes[at].keys;
             let part = ranks.start.saturating_sub(first)..keys.min(ranks.end - first);

@@ -62,7 +62,8 @@ proptest! {
             0..600,
         )
     ) {
-        let (mut tree, mut model) = (Tree::default(), BTreeMap::new());
+        let mut tree = Tree::default();
+        let mut model = BTreeMap::new();
         let mut copies = Vec::new();
         for (n, step) in (1..).zip(steps) {
             match step {
@@ -90,7 +91,8 @@ fn a_tree_equals_a_map_for_any_insertion_order() {
     let keys: Vec<Vec<u8>> = (0..5000).map(|n| format!("key-{n:05}").into_bytes()).collect();
     let strides = [1, 4999, 7, 1237];
     for stride in strides {
-        let (mut tree, mut model) = (Tree::default(), BTreeMap::new());
+        let mut tree = Tree::default();
+        let mut model = BTreeMap::new();
         for step in 0..keys.len() {
             let at = step * stride % keys.len();
             tree.upsert(&keys[at], |_| meta(3));

@@ -114,7 +114,8 @@ impl HotSet {
     /// Ages at most `limit` entries, beginning at `from`. Returns where to continue.
     pub(super) fn age(&mut self, from: Option<Revision>, limit: usize) -> Option<Revision> {
         let from = from.or_else(|| self.entries.keys().next().copied())?;
-        let (mut entries, mut unread) = (self.entries.range_mut(from..), Vec::new());
+        let mut entries = self.entries.range_mut(from..);
+        let mut unread = Vec::new();
         for (revision, entry) in entries.by_ref().take(limit) {
             entry.heat.age += 1;
             if entry.heat.age >= AGE_MAX {

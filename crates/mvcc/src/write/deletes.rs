@@ -131,7 +131,8 @@ impl WriteTxn<'_> {
         index_entry::encode_tombstone(&mut self.scratch.value);
         let kv =
             self.write(&key, revision, &KeyValue { key: &key, ..KeyValue::default() }, true, Some(previous));
-        let (history_bytes, previous) = (history_bytes(&key, &previous), Some(previous.mod_revision));
+        let history_bytes = history_bytes(&key, &previous);
+        let previous = Some(previous.mod_revision);
         self.edits.push(Edit { revision, key, meta: None, kv, previous, history_bytes });
     }
 }

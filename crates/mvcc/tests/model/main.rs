@@ -79,8 +79,11 @@ fn asked() -> impl Strategy<Value = Asked> {
     (what, order, revision, filters).prop_map(
         |((key, end, limit, [a, b]), (order, target), revision, filters)| {
             let mut options = RangeOptions::new(key, end);
-            (options.limit, options.order, options.target) = (limit, order, target);
-            (options.keys_only, options.count_only) = (a, b && !a);
+            options.limit = limit;
+            options.order = order;
+            options.target = target;
+            options.keys_only = a;
+            options.count_only = b && !a;
             Asked { options, revision, filters }
         },
     )
@@ -93,8 +96,10 @@ impl Asked {
         let pick = |index: &Index| i64::try_from(index.index(usize::try_from(now).unwrap() + 2)).unwrap();
         options.revision = self.revision.as_ref().map_or(0, pick);
         let [a, b, c, d] = self.filters.each_ref().map(|filter| filter.as_ref().map_or(0, pick));
-        (options.min_mod_revision, options.max_mod_revision) = (a, b);
-        (options.min_create_revision, options.max_create_revision) = (c, d);
+        options.min_mod_revision = a;
+        options.max_mod_revision = b;
+        options.min_create_revision = c;
+        options.max_create_revision = d;
         options
     }
 }
@@ -225,7 +230,8 @@ impl Run {
             self.compactions.extend(run(&mut txn, &mut self.model, request).map(Compaction::with_hash));
             assert_eq!(txn.revision(), self.model.revision);
         }
-        let (bulk_deleted, commit) = (txn.bulk_deleted(), txn.commit().unwrap());
+        let bulk_deleted = txn.bulk_deleted();
+        let commit = txn.commit().unwrap();
         assert_eq!(commit.revision, self.model.revision);
         let changes: Vec<_> = self.model.changes[before..].iter().collect();
         let listed: usize = commit.changes.iter().map(|request| request.changes.len()).sum();
@@ -260,7 +266,8 @@ impl Run {
 
     fn replace(&mut self) {
         let options = RangeOptions::new("", "\0");
-        let (reader, expected) = (self.store.reader(), self.model.range(&options));
+        let reader = self.store.reader();
+        let expected = self.model.range(&options);
         let before = reader.read();
         self.backend.flush().unwrap();
         self.flushed = self.model.clone();
@@ -295,9 +302,12 @@ impl Run {
 
     fn stream(&self, asked: &Asked) {
         let mut options = asked.at(self.model.revision);
-        (options.order, options.target) = (Order::None, Target::Key);
-        (options.min_mod_revision, options.max_mod_revision) = (0, 0);
-        (options.min_create_revision, options.max_create_revision) = (0, 0);
+        options.order = Order::None;
+        options.target = Target::Key;
+        options.min_mod_revision = 0;
+        options.max_mod_revision = 0;
+        options.min_create_revision = 0;
+        options.max_create_revision = 0;
         let expected = self.model.range(&options);
         let mut stream = match self.store.reader().stream(options, 40) {
             Ok(stream) => stream,

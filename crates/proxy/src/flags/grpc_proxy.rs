@@ -233,7 +233,8 @@ impl GrpcProxyOptions {
 
     /// Checks that the options do not contradict each other. Reads no files.
     pub(crate) fn check(&self) -> Result<()> {
-        let (prefix, ttl) = (&self.resolver_prefix, self.resolver_ttl);
+        let prefix = &self.resolver_prefix;
+        let ttl = self.resolver_ttl;
         if !prefix.is_empty() && ttl < 1 {
             return Err(Error::option(format!("invalid resolver-ttl {ttl}: --resolver-prefix needs it")));
         }

@@ -97,7 +97,8 @@ impl Hub {
     fn place(self: &Arc<Self>, state: &mut State, mut source: Source, is_behind: bool) {
         let Some(subscription) = source.clients.values().next() else { return };
         state.last_source += 1;
-        let (id, identity) = (state.last_source, &source.topic.identity);
+        let id = state.last_source;
+        let identity = &source.topic.identity;
         let group = match is_behind {
             _ if source.topic.request.encoded_len() > SHARED_REQUEST_BYTES => Group::Alone(id),
             true => Group::History,
@@ -117,7 +118,8 @@ impl Hub {
     /// Cancels the watch of a source, and creates it again from the position of the source.
     fn place_again(self: &Arc<Self>, state: &mut State, id: i64) {
         let Some(source) = state.detach(id) else { return };
-        let (link, is_behind) = (source.link, state.is_far_back(source.position));
+        let link = source.link;
+        let is_behind = state.is_far_back(source.position);
         self.place(state, source, is_behind);
         state.close_if_unused(link);
     }
@@ -190,7 +192,8 @@ impl Hub {
     /// Handles the fragments of a response on a link.
     pub(super) fn received(self: &Arc<Self>, link_id: u64, pieces: &[Received]) {
         let Some(last) = pieces.last() else { return };
-        let (response, header) = (&last.response, last.response.header.unwrap_or_default());
+        let response = &last.response;
+        let header = last.response.header.unwrap_or_default();
         let state = &mut *self.state();
         if header.revision > 0 {
             state.header = header;
@@ -205,7 +208,8 @@ impl Hub {
             return;
         }
         let Some((id, source)) = id.and_then(|id| Some((id, state.sources.get_mut(&id)?))) else { return };
-        let (mut is_at_head, limit) = (false, self.upstream.recv_bytes_max);
+        let mut is_at_head = false;
+        let limit = self.upstream.recv_bytes_max;
         if response.canceled {
             if response.created && source.is_confirmed() {
                 state.tell_positions(id, header);

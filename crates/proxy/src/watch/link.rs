@@ -69,7 +69,8 @@ impl Link {
         // The hub counts the events, for the clients that get them.
         let caller = Caller { connection: of, memory: ClientMemory::default(), headers: identity.headers() };
         let purpose = if group == Group::Current { Purpose::Watches } else { Purpose::History };
-        let (hub, timer) = (hub.clone(), Arc::new(Notify::new()));
+        let hub = hub.clone();
+        let timer = Arc::new(Notify::new());
         let ticks = ticks(hub.clone(), id, timer.clone());
         let task = async move {
             tokio::select! {
@@ -161,7 +162,8 @@ async fn stream(
             hub.namespace.events(&mut response);
             bytes = encode(&response);
         }
-        let (watch_id, is_last) = (response.watch_id, !response.fragment);
+        let watch_id = response.watch_id;
+        let is_last = !response.fragment;
         let mut pieces = fragments.remove(&watch_id).unwrap_or_default();
         pieces.push(Received { response, bytes });
         if is_last {

@@ -113,7 +113,8 @@ impl State {
             due.values().flat_map(|waiter| self.source_ids(&waiter.client)).collect()
         };
         let Some(link) = self.links.get_mut(&id) else { return Vec::new() };
-        let (inquiry, revision) = (&mut link.inquiry, header.revision);
+        let inquiry = &mut link.inquiry;
+        let revision = header.revision;
         let mut reached = Vec::new();
         for source_id in &sources {
             let source = self.sources.get_mut(source_id);
@@ -180,7 +181,9 @@ impl State {
 
     /// Tells a client the revision that all its watches have reached. Returns `false` to ask again.
     fn answer(&self, client: &Subscriber, header: ResponseHeader) -> bool {
-        let (mut reached, mut passed, mut subscriptions) = (i64::MAX, 0, Vec::new());
+        let mut reached = i64::MAX;
+        let mut passed = 0;
+        let mut subscriptions = Vec::new();
         for (watch_id, topic) in &*client.watches() {
             let Some((source, subscription)) =
                 topic.as_ref().and_then(|topic| self.subscription(topic, (client.id, *watch_id)))

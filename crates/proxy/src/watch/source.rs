@@ -178,12 +178,14 @@ impl Source {
             let events = pieces.iter().flat_map(|piece| &piece.response.events);
             events.filter_map(|event| event.kv.as_ref()).map(|kv| kv.mod_revision)
         };
-        let (first, last) = (revisions().min().unwrap_or(0), revisions().max().unwrap_or(0));
+        let first = revisions().min().unwrap_or(0);
+        let last = revisions().max().unwrap_or(0);
         if last < self.attempt.from {
             return 0;
         }
         let all: Vec<Bytes> = pieces.iter().map(|piece| piece.bytes.clone()).collect();
-        let (sharers, mut sent) = (self.clients.len(), 0_u64);
+        let sharers = self.clients.len();
+        let mut sent = 0_u64;
         self.clients.retain(|(_, watch_id), subscription| {
             let next = subscription.next.max(self.attempt.from).max(first);
             if next > last {

@@ -39,7 +39,8 @@ impl World {
 
     fn open_on(&self, key: &'static str, next: i64) -> Opened {
         let request = WatchCreateRequest { key: key.into(), ..WatchCreateRequest::default() };
-        let (topic, memory) = (Arc::new(Topic::new(Identity::default(), request)), ClientMemory::default());
+        let topic = Arc::new(Topic::new(Identity::default(), request));
+        let memory = ClientMemory::default();
         let client = Arc::new(Subscriber::new(self.hub.next_id(), ConnectionId::default(), memory.clone()));
         client.watches().insert(0, Some(topic.clone()));
         let (created, _) = tokio::sync::oneshot::channel();
@@ -127,7 +128,8 @@ impl Opened {
 #[tokio::test]
 async fn a_watch_of_the_same_range_is_joined_once_it_is_created() {
     let world = World::new().await;
-    let (first, second) = (world.open(0), world.open(0));
+    let first = world.open(0);
+    let second = world.open(0);
     world.created(&first, 10);
     assert_eq!(world.hub.watches_shared(), 0);
     world.created(&second, 10);
@@ -141,7 +143,8 @@ async fn a_watch_of_the_same_range_is_joined_once_it_is_created() {
 #[tokio::test]
 async fn a_watch_that_lacks_events_of_the_other_gets_them_before_it_joins() {
     let world = World::new().await;
-    let (first, second) = (world.open(0), world.open(0));
+    let first = world.open(0);
+    let second = world.open(0);
     world.created(&first, 10);
     world.events(&first, &[11, 12]);
     world.created(&second, 10);
@@ -157,7 +160,9 @@ async fn a_watch_that_lacks_events_of_the_other_gets_them_before_it_joins() {
 #[tokio::test]
 async fn events_from_before_its_start_are_not_for_a_watch() {
     let world = World::new().await;
-    let (first, second, future) = (world.open(0), world.open(0), world.open(15));
+    let first = world.open(0);
+    let second = world.open(0);
+    let future = world.open(15);
     world.created(&first, 10);
     world.created(&second, 12);
     world.created(&future, 12);
@@ -174,7 +179,8 @@ async fn events_from_before_its_start_are_not_for_a_watch() {
 #[tokio::test]
 async fn a_watch_from_the_past_is_not_joined_before_the_member_has_sent_something() {
     let world = World::new().await;
-    let (first, past) = (world.open(0), world.open(11));
+    let first = world.open(0);
+    let past = world.open(11);
     world.created(&first, 10);
     world.created(&past, 20);
     let past = world.latest(past);
@@ -195,7 +201,8 @@ async fn a_watch_from_the_past_is_not_joined_before_the_member_has_sent_somethin
 #[tokio::test]
 async fn a_client_that_does_not_read_continues_where_it_stopped() {
     let world = World::new().await;
-    let (fast, slow) = (world.open(0), world.open(0));
+    let fast = world.open(0);
+    let slow = world.open(0);
     world.created(&fast, 10);
     world.created(&slow, 10);
     let mut sent = 10;
@@ -221,7 +228,8 @@ async fn a_client_that_does_not_read_continues_where_it_stopped() {
 #[tokio::test]
 async fn a_compaction_ends_only_the_watches_that_need_its_events() {
     let world = World::new().await;
-    let (first, future) = (world.open(0), world.open(30));
+    let first = world.open(0);
+    let future = world.open(30);
     world.created(&first, 10);
     world.created(&future, 10);
     assert_eq!(world.hub.watches_shared(), 1);
@@ -259,7 +267,9 @@ async fn a_new_stream_loses_and_repeats_no_event() {
 #[tokio::test]
 async fn a_refusal_belongs_to_the_oldest_creation_even_if_its_client_has_gone() {
     let world = World::new().await;
-    let (gone, refused, kept) = (world.open_on("a", 0), world.open_on("b", 0), world.open_on("c", 0));
+    let gone = world.open_on("a", 0);
+    let refused = world.open_on("b", 0);
+    let kept = world.open_on("c", 0);
     assert!(gone.link == refused.link && gone.link == kept.link);
     world.hub.leave(&gone.client);
     for _ in 0..2 {
@@ -351,7 +361,8 @@ async fn no_kind_of_progress_goes_behind_an_earlier_notification() {
 #[tokio::test]
 async fn progress_for_one_client_leaves_the_watches_of_others_alone() {
     let world = World::new().await;
-    let (asking, other) = (world.open_on("a", 0), world.open_on("b", 0));
+    let asking = world.open_on("a", 0);
+    let other = world.open_on("b", 0);
     world.created(&asking, 10);
     world.created(&other, 10);
     world.hub.request_progress(&asking.client);

@@ -16,7 +16,8 @@ const CHECKS: u32 = 20;
 /// checks that disk itself.
 pub(crate) async fn watch(transfer: Transfer, limit: Duration) {
     let Transfer { id, log, leadership, membership, reach, ticks, .. } = transfer;
-    let (mut before, mut checks) = (None, 0_u32);
+    let mut before = None;
+    let mut checks = 0_u32;
     while leadership.has_changed().is_ok() {
         if checks == 0 && !reach.is_stuck.load(Ordering::Relaxed) {
             while_alone(id, leadership.clone(), membership.clone()).await;

@@ -95,7 +95,8 @@ impl Failover {
     /// Waits for at least one heartbeat interval, and until the leader has been silent for two. Returns `None` without a
     /// leader.
     async fn silence(&self, leader: Option<u64>) -> Option<()> {
-        let (leader, mut left) = (leader?, self.heartbeat);
+        let leader = leader?;
+        let mut left = self.heartbeat;
         while !left.is_zero() {
             tokio::time::sleep(left).await;
             left = (2 * self.heartbeat).saturating_sub(self.contact.age(leader)?);

@@ -114,11 +114,15 @@ impl Follower {
     /// Runs until openraft stops. Also starts the sole-voter mode when this member is the leader and the only
     /// voter, and stops openraft's heartbeat timer while there is no other member.
     pub(crate) async fn run(mut self) {
-        let (mut metrics, mut acknowledgements) = (ServerMetrics::new(&self.raft), self.raft.data_metrics());
-        let (mut published, mut last_leader, mut last_voter) = (None, None, LastVoter::default());
+        let mut metrics = ServerMetrics::new(&self.raft);
+        let mut acknowledgements = self.raft.data_metrics();
+        let mut published = None;
+        let mut last_leader = None;
+        let mut last_voter = LastVoter::default();
         loop {
             let now = metrics.latest();
-            let (leadership, stored) = (self.judge(now), &now.membership_config);
+            let leadership = self.judge(now);
+            let stored = &now.membership_config;
             let leads = now.state == ServerState::Leader;
             self.leadership.send_if_modified(|current| {
                 let changed = *current != leadership;

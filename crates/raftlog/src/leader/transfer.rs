@@ -152,7 +152,8 @@ impl Transfer {
 
     /// The facts without the time.
     fn facts(&self) -> Facts {
-        let (metrics, progress) = (self.raft.server_metrics().borrow_watched().clone(), self.progress());
+        let metrics = self.raft.server_metrics().borrow_watched().clone();
+        let progress = self.progress();
         let voter = |id| {
             let Progress { matched, acknowledged } = progress.get(&id).copied().unwrap_or_default();
             let matched = matched.map(|matched| matched.index);

@@ -92,7 +92,8 @@ fn precedes_log(config: &Config, state: &Applied) -> bool {
 }
 
 async fn check_open(log: &LogStore, config: &Config, state: &Applied) -> Result<()> {
-    let (disk, last) = (&*log.shared.disk, log.positions().last);
+    let disk = &*log.shared.disk;
+    let last = log.positions().last;
     // A member writes its identity before any entry, and a vote before the entries of that term.
     if disk.meta(Meta::Identity)?.is_some() {
         log.identify(config.cluster_id, config.id, &*config.handler()).await?;

@@ -283,10 +283,11 @@ impl From<rocksdb::Error> for Fault {
 impl Disk for RocksDisk {
     fn write(&self, changes: &[DiskChange<'_>]) -> Result<u64> {
         self.with("writing", |OpenDisk { db, mark, synced, .. }| {
-            let (log, meta) = (family(db, "log"), family(db, "meta"));
+            let log = family(db, "log");
+            let meta = family(db, "meta");
             let capacity = capacity(changes);
-            let (mut batch, mut record) =
-                (WriteBatch::with_capacity_bytes(capacity), Vec::with_capacity(capacity));
+            let mut batch = WriteBatch::with_capacity_bytes(capacity);
+            let mut record = Vec::with_capacity(capacity);
             mark.begin(db, &mut batch);
             for change in changes {
                 match change {

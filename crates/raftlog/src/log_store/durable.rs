@@ -135,7 +135,8 @@ mod tests {
     fn a_write_that_races_with_a_truncation_makes_no_replaced_entry_durable() {
         testing::races::check(|| {
             let durable = Arc::new(Durable::new(5));
-            let (writing, waiting) = (Arc::clone(&durable), Arc::clone(&durable));
+            let writing = Arc::clone(&durable);
+            let waiting = Arc::clone(&durable);
             let writer = testing::races::spawn(move || writing.advance(0, 9));
             let epoch = durable.truncate(5);
             let applier = testing::races::spawn(move || testing::races::block_on(waiting.wait(5)));

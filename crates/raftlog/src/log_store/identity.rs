@@ -17,12 +17,14 @@ impl LogStore {
         member: u64,
         handler: &dyn RequestHandler,
     ) -> Result<u64> {
-        let (disk, path) = (&*self.shared.disk, self.path().to_owned());
+        let disk = &*self.shared.disk;
+        let path = self.path().to_owned();
         let found = disk.meta(Meta::Identity)?.map(|bytes| Identity::decode(&*bytes)).transpose();
         let found = found.map_err(|error| damaged(disk, format!("cannot decode the identity: {error}")))?;
         if let Some(found) = found.as_ref().filter(|found| (found.cluster, found.member) != (cluster, member))
         {
-            let (found_id, found_cluster) = (found.member, found.cluster);
+            let found_id = found.member;
+            let found_cluster = found.cluster;
             return Err(Error::Identity { path, found_id, found_cluster, id: member, cluster });
         }
         let incarnation =

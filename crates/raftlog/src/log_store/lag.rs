@@ -135,13 +135,15 @@ impl Lag {
             // The entries that it lacks are kept anyway. The backlog may have as few, but exceed the log's limit in bytes.
             receivers.remove(&member);
         } else if behind_now < *behind {
-            (*behind, *end) = (behind_now, end_now);
+            *behind = behind_now;
+            *end = end_now;
         }
     }
 
     /// Whether the log must not be purged at the moment. Forgets members that have exceeded their limits.
     pub(crate) fn keeps_the_log(&self) -> bool {
-        let (written, end_now) = (self.log.bytes(), self.durable.next());
+        let written = self.log.bytes();
+        let end_now = self.durable.next();
         let has_room = |since: u64, size: u64, times: u64| {
             let most = size.saturating_add(self.snapshot_bytes).saturating_mul(times);
             written.saturating_sub(since) <= most
@@ -179,7 +181,8 @@ impl SnapshotTransfer<'_> {
 
     /// Records that the member has received the complete snapshot.
     pub(crate) fn arrived(self) {
-        let (end, since) = (self.lag.durable.next(), self.lag.log.bytes());
+        let end = self.lag.durable.next();
+        let since = self.lag.log.bytes();
         if let Some(receiver) = self.lag.receivers.lock().get_mut(&self.to) {
             let (Receiver::Receiving { size, .. } | Receiver::CatchingUp { size, .. }) = *receiver;
             *receiver = Receiver::CatchingUp { behind: u64::MAX, end, backlog_end: end, since, size };

@@ -135,7 +135,8 @@ mod tests {
     /// Regression: each forwarded write of a hundred bytes kept 8 KiB in the memory of the leader.
     #[test]
     fn a_small_entry_does_not_keep_its_receive_buffer() {
-        let (mut log, buffer) = (Log::default(), Bytes::from(vec![7; COPIED_BYTES]));
+        let mut log = Log::default();
+        let buffer = Bytes::from(vec![7; COPIED_BYTES]);
         let payload = Payload { data: Data(buffer.slice(..100)), membership: None };
         log.push(LogEntry { leader: CommittedLeaderId::new(1), index: 0, payload, is_outline: false })
             .unwrap();

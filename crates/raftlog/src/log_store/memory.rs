@@ -69,7 +69,8 @@ impl fmt::Debug for MemoryLog {
 impl Disk for MemoryLog {
     fn write(&self, changes: &[DiskChange<'_>]) -> Result<u64> {
         let mut contents = self.0.lock();
-        let (failing, mut bytes) = (contents.failing.take(), 0);
+        let failing = contents.failing.take();
+        let mut bytes = 0;
         for change in changes.iter().filter(|_| failing != Some(false)) {
             match change {
                 DiskChange::Entry(entry) => {

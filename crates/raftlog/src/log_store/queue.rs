@@ -154,7 +154,8 @@ mod tests {
     fn a_racing_close_loses_no_step_and_no_deferred_position() {
         testing::races::check(|| {
             let queue = Arc::new(Queue::default());
-            let (log, position) = (Arc::clone(&queue), |index| Some(LogId { term: 1, index }));
+            let log = Arc::clone(&queue);
+            let position = |index| Some(LogId { term: 1, index });
             testing::races::spawn(move || {
                 log.defer(|deferred| deferred.purged = position(0));
                 for index in 0..2 {

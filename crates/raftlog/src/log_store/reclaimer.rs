@@ -19,7 +19,8 @@ pub(super) struct Reclaimer {
 
 impl Reclaimer {
     pub(super) fn start(shared: Arc<SharedLog>) -> Result<Self> {
-        let (host, (kept_from, mut purges)) = (shared.host, mpsc::unbounded_channel());
+        let host = shared.host;
+        let (kept_from, mut purges) = mpsc::unbounded_channel();
         let run = async move {
             while let Some(index) = purges.recv().await {
                 host.stall(Work::Disk).await;

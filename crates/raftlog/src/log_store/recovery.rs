@@ -57,7 +57,8 @@ pub(super) fn survey(dir: &Path, flushed: Flushed, synced: u64, mark: Mark) -> R
         let bytes = fs::read(path).map_err(|error| io(path, &error))?;
         survey.file(path, *number, &bytes)?;
     }
-    let (last, needed) = (survey.last_change(), synced.max(flushed.change));
+    let last = survey.last_change();
+    let needed = synced.max(flushed.change);
     if last < needed {
         return Err(survey.corrupt(format!(
             "the log ends with change {last}, but change {needed} was synced; this file is damaged or cut, \
@@ -135,17 +136,21 @@ impl Survey {
     /// Reads the next file.
     fn file(&mut self, path: &Path, number: u64, bytes: &[u8]) -> Result<()> {
         let mut fragments = Fragments::new(bytes, number);
-        let (mark, tries_all) = (self.mark, self.lacks_synced && !fragments.has_remains());
+        let mark = self.mark;
+        let tries_all = self.lacks_synced && !fragments.has_remains();
         let wanted = |origin| match origin {
             Origin::Unknown | Origin::Unmarked { .. } if tries_all => Wanted::Anything,
             Origin::Unknown | Origin::Marked => Wanted::Marked(mark),
             Origin::Unmarked { .. } => Wanted::Nothing,
         };
-        let (mut origin, mut after_damage, mut end) = (Origin::Unknown, false, 0);
+        let mut origin = Origin::Unknown;
+        let mut after_damage = false;
+        let mut end = 0;
         let mut batch: Option<WalBatch> = None;
         while let Some(fragment) = fragments.next(wanted(origin)) {
             let Fragment::Intact { first, last, payload } = fragment else {
-                (batch, after_damage) = (None, true);
+                batch = None;
+                after_damage = true;
                 continue;
             };
             if first {
@@ -177,7 +182,8 @@ impl Survey {
     fn batch(&mut self, path: &Path, batch: &WalBatch, end: u64) -> Result<()> {
         // RocksDB writes an empty batch after a recovery.
         let Some(more) = batch.changes().checked_sub(1) else { return Ok(()) };
-        let (first, expected) = (batch.first_change(), self.last_change().saturating_add(1));
+        let first = batch.first_change();
+        let expected = self.last_change().saturating_add(1);
         if first > expected {
             let next = path.display();
             return Err(

@@ -112,7 +112,8 @@ impl Roster {
         record.removed.append(&mut record.members);
         record.removed.retain(|id| !members.contains(id));
         record.logs.retain(|id, _| *id == self.id || !record.removed.contains(id));
-        (record.position, record.members) = (Some(LogIdRecord::new(position)), members);
+        record.position = Some(LogIdRecord::new(position));
+        record.members = members;
         self.save(record);
     }
 

@@ -51,7 +51,8 @@ impl Synced {
 
 /// The number and its CRC-32C, both little endian.
 pub(super) fn encode(change: u64) -> [u8; 12] {
-    let (number, mut bytes) = (change.to_le_bytes(), [0; 12]);
+    let number = change.to_le_bytes();
+    let mut bytes = [0; 12];
     bytes[..8].copy_from_slice(&number);
     bytes[8..].copy_from_slice(&crc32c::crc32c(&number).to_le_bytes());
     bytes

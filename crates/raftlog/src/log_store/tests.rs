@@ -304,7 +304,9 @@ async fn openrafts_storage_test_suite_passes() {
 #[tokio::test]
 async fn the_commit_position_is_not_written_before_its_entries() {
     // The writer is a task, so it takes all steps at once.
-    let (host, disk, failure) = (Host::simulated(Machine::fast()), MemoryLog::default(), Failure::new());
+    let host = Host::simulated(Machine::fast());
+    let disk = MemoryLog::default();
+    let failure = Failure::new();
     let sole_voter = Arc::new(SoleVoter::new(1));
     let (mut log, _writer) =
         LogStore::open(host, Arc::new(disk.clone()), CACHE, failure.clone(), sole_voter, Arc::default())
@@ -697,7 +699,8 @@ async fn a_failed_write_stops_the_node_and_loses_no_acknowledged_entry() {
 
 #[tokio::test]
 async fn a_process_killed_at_any_step_of_the_writer_keeps_acknowledged_entries() {
-    let (dir, copies) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+    let dir = TempDir::new().unwrap();
+    let copies = TempDir::new().unwrap();
     let disk = FaultyDisk::new(dir.path(), Some(copies.path().to_owned()));
     let mut opened = open_on(Arc::clone(&disk) as Arc<dyn Disk>, CACHE).unwrap();
     let steps = || *disk.steps.lock();

@@ -67,14 +67,17 @@ mod tests {
 
     /// Writes batches to half of a new file. Returns their number, and how many of them made the file grow.
     fn write_batches(batch_bytes: u64, allocated: u64) -> (u64, u64) {
-        let (dir, size) = (tempfile::tempdir().unwrap(), WalSize::default());
+        let dir = tempfile::tempdir().unwrap();
+        let size = WalSize::default();
         let [old, new] = ["000008.log", "000012.log"].map(|name| {
             let file = File::create(dir.path().join(name)).unwrap();
             rustix::fs::fallocate(&file, rustix::fs::FallocateFlags::KEEP_SIZE, 0, allocated).unwrap();
             file
         });
-        let (record, mut growing) = (HEADER_BYTES + batch_bytes, 0);
-        let (batches, content) = (ALLOCATED / 2 / record, vec![1; record.try_into().unwrap()]);
+        let record = HEADER_BYTES + batch_bytes;
+        let mut growing = 0;
+        let batches = ALLOCATED / 2 / record;
+        let content = vec![1; record.try_into().unwrap()];
         for at in (0..batches).map(|batch| batch * record) {
             growing += u64::from(at + record > new.metadata().unwrap().len());
             new.write_all_at(&content, at).unwrap();
@@ -98,7 +101,8 @@ mod tests {
     #[test]
     fn zeros_take_no_block_that_was_not_allocated() {
         for allocated in (FILL_BYTES..6 * FILL_BYTES).step_by(5 * 4096) {
-            let (dir, size) = (tempfile::tempdir().unwrap(), WalSize::default());
+            let dir = tempfile::tempdir().unwrap();
+            let size = WalSize::default();
             let file = File::create(dir.path().join("000012.log")).unwrap();
             rustix::fs::fallocate(&file, rustix::fs::FallocateFlags::KEEP_SIZE, 0, allocated).unwrap();
             for at in (0..allocated - 1000).step_by(1000) {

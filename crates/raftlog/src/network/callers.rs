@@ -103,7 +103,8 @@ impl Callers {
 
     /// Refuses a caller that is not the process of its member.
     pub(crate) async fn admit(self: &Arc<Self>, parties: Parties, headers: &HeaderMap) -> Result<(), Status> {
-        let (Parties { from, process, .. }, greeting) = (parties, Greeting::read(headers));
+        let Parties { from, process, .. } = parties;
+        let greeting = Greeting::read(headers);
         if self.admitted(from) != Some(process) {
             let checked = self.check(parties, Location::read(headers), greeting).boxed().await;
             return checked.map_err(|reason| Status::unavailable(format!("{MISPLACED}{reason}")));
@@ -134,7 +135,8 @@ impl Callers {
         greeting: Option<Greeting>,
     ) -> Result<(), String> {
         let Parties { from, process, .. } = parties;
-        let (known, earlier) = (self.links.location_of(from), self.admitted(from));
+        let known = self.links.location_of(from);
+        let earlier = self.admitted(from);
         if known.urls.is_empty() && reported.urls.is_empty() {
             // The membership gives this member no place, as after `Config::single`.
             return Ok(());
@@ -192,7 +194,8 @@ impl Callers {
 
     /// Admits a caller that cannot be called, unless another process than `earlier` was admitted meanwhile.
     fn begin_tunnels(&self, parties: Parties, earlier: Option<u64>, reason: &str) -> bool {
-        let (Parties { from, process, .. }, mut processes) = (parties, self.processes.lock());
+        let Parties { from, process, .. } = parties;
+        let mut processes = self.processes.lock();
         if processes.admitted.get(&from).copied() != earlier {
             return false;
         }

@@ -186,7 +186,8 @@ pub(super) mod tests {
 
     #[tokio::test]
     async fn the_parts_of_a_call_leave_in_one_write() {
-        let (skipped, (sender, mut writes)) = (Arc::default(), mpsc::unbounded_channel());
+        let skipped = Arc::default();
+        let (sender, mut writes) = mpsc::unbounded_channel();
         let io = LateFlush::new(Writes(sender), Arc::clone(&skipped));
         ChannelTask::spawn(skipped).execute(send(io, vec![vec![1], vec![2], vec![3]]).boxed());
         assert_eq!(writes.recv().await.unwrap(), [1, 2, 3]);
@@ -195,7 +196,8 @@ pub(super) mod tests {
     #[tokio::test(start_paused = true)]
     async fn all_bytes_of_two_connections_pass_buffering_transports_with_full_sockets() {
         for bytes in (0..3 * BUFFER_BYTES).step_by(4099) {
-            let (skipped, parts) = (Arc::default(), vec![vec![1; 50], vec![2; bytes], vec![3; bytes % 2]]);
+            let skipped = Arc::default();
+            let parts = vec![vec![1; 50], vec![2; bytes], vec![3; bytes % 2]];
             let task = ChannelTask::spawn(Arc::clone(&skipped));
             let peers: [DuplexStream; 2] = std::array::from_fn(|_| {
                 let (ours, theirs) = tokio::io::duplex(1000);
@@ -216,7 +218,8 @@ pub(super) mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn the_task_ends_with_the_last_future_of_a_dropped_channel() {
-        let (skipped, second) = (Arc::default(), Duration::from_secs(1));
+        let skipped = Arc::default();
+        let second = Duration::from_secs(1);
         ChannelTask::spawn(Arc::clone(&skipped)).execute(tokio::time::sleep(3 * second).boxed());
         for owners in [2, 1] {
             tokio::time::sleep(2 * second).await;

@@ -116,7 +116,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn only_later_messages_of_the_same_leader_to_voters_count() {
         for message in [Message::Heartbeat, Message::Ping] {
-            let (confirmations, vote) = (Confirmations::default(), Vote::new_committed(3, 1));
+            let confirmations = Confirmations::default();
+            let vote = Vote::new_committed(3, 1);
             let earlier = confirmations.now();
             let begun = confirmations.now();
             let is_confirmed =
@@ -135,7 +136,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_quorum_is_as_old_as_its_heartbeats() {
-        let (confirmations, vote) = (Confirmations::default(), Vote::new_committed(3, 1));
+        let confirmations = Confirmations::default();
+        let vote = Vote::new_committed(3, 1);
         let sent = confirmations.now();
         tokio::time::advance(Duration::from_secs(2)).await;
         for member in [2, 3] {

@@ -127,11 +127,15 @@ impl Connector {
         if let Some(origin) = origin(&named) {
             endpoint = endpoint.origin(origin);
         }
-        let (connector, skipped) = (Arc::clone(self), Arc::default());
+        let connector = Arc::clone(self);
+        let skipped = Arc::default();
         let task = ChannelTask::spawn(Arc::clone(&skipped));
         let connect = tower::service_fn(move |_: Uri| {
-            let (connector, traffic) = (Arc::clone(&connector), Arc::clone(&traffic));
-            let (urls, named, skipped) = (urls.clone(), named.clone(), Arc::clone(&skipped));
+            let connector = Arc::clone(&connector);
+            let traffic = Arc::clone(&traffic);
+            let urls = urls.clone();
+            let named = named.clone();
+            let skipped = Arc::clone(&skipped);
             async move {
                 let io = match connector.tunnel(member, &urls, route).await? {
                     Some(io) => io,
@@ -265,7 +269,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_small_call_takes_one_write() {
-        let ((writes, mut written), urls) = (mpsc::unbounded_channel(), Urls::default());
+        let (writes, mut written) = mpsc::unbounded_channel();
+        let urls = Urls::default();
         urls.set(&["http://member".to_owned()]);
         let dial = Arc::new(RecordingDial { writes, far_ends: Mutex::default() });
         let channel = Connector::new(dial, TIMEOUT, TIMEOUT).channel(2, urls, Route::Direct, Arc::default());

@@ -336,7 +336,8 @@ impl Links {
         // The calls in the tunnel count its bytes.
         let mut grpc = client(self.connector.channel(to, urls, Route::Direct, Arc::default()));
         grpc.ready().await.ok()?;
-        let ((half, sent), path) = (HalfTunnel::new(), PathAndQuery::from_static(wire::TUNNEL));
+        let (half, sent) = HalfTunnel::new();
+        let path = PathAndQuery::from_static(wire::TUNNEL);
         let codec = ProstCodec::<TunnelBytes, TunnelBytes>::default();
         let call = grpc.streaming(self.request(to, sent), path, codec).boxed();
         let mut received = call.await.ok()?.into_inner();

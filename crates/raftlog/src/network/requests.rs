@@ -61,7 +61,8 @@ impl<S: Stream + Unpin> Stream for Requests<S> {
 impl<S> Drop for End<S> {
     fn drop(&mut self) {
         let mut shared = lock(&self.0);
-        let (input, reader) = (shared.input.take(), shared.reader.take());
+        let input = shared.input.take();
+        let reader = shared.reader.take();
         drop(shared);
         drop(input);
         if let Some(reader) = reader {

@@ -91,7 +91,8 @@ impl Silence {
     /// Whether the next of these heartbeats must not be sent.
     pub(super) async fn withholds(&self, heartbeats: &mut Heartbeats) -> bool {
         let Some(metrics) = self.metrics.get() else { return false };
-        let (mut metrics, mut responses) = (metrics.clone(), self.responses.subscribe());
+        let mut metrics = metrics.clone();
+        let mut responses = self.responses.subscribe();
         // With a high latency, openraft sends the next heartbeat before it has counted the last response.
         let ended = async {
             let mut is_first = true;
@@ -130,8 +131,10 @@ impl Silence {
         if heartbeats.ping.as_ref().is_some_and(|ping| !ping.is_finished()) {
             return;
         }
-        let (links, responses) = (Arc::clone(&self.links), self.responses.clone());
-        let (member, timeout) = (heartbeats.member, self.election_timeout);
+        let links = Arc::clone(&self.links);
+        let responses = self.responses.clone();
+        let member = heartbeats.member;
+        let timeout = self.election_timeout;
         heartbeats.ping = Some(tokio::spawn(async move {
             let ping = links.unary::<_, PingMessage>(member, Purpose::Control, wire::PING, PingMessage {});
             if super::within(timeout, ping).await.is_ok() {

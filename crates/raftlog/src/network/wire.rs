@@ -437,7 +437,8 @@ mod tests {
     #[test]
     fn a_commit_position_of_a_later_term_is_not_accepted() {
         for (term, is_kept) in [(2, true), (3, true), (4, false)] {
-            let (vote, committed) = (Vote::new_committed(3, 1), LogIdRecord { term, index: 9 });
+            let vote = Vote::new_committed(3, 1);
+            let committed = LogIdRecord { term, index: 9 };
             let leader_commit = Some(committed.into_raft());
             let sent = AppendRequest::new(&AppendEntriesRequest {
                 vote,

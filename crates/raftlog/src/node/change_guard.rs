@@ -40,7 +40,8 @@ impl Node {
 
     /// A new voter counts at once. If it does not respond, the cluster may lack the quorum to remove it again.
     async fn wait_for_learner(&self, id: u64) -> Result<(), ChangeError> {
-        let (begun, committed) = (Instant::now(), self.status().committed);
+        let begun = Instant::now();
+        let committed = self.status().committed;
         // The change itself reports an unknown member.
         while self.inner.raft.learner_ids().any(|learner| learner == id) {
             if !self.status().is_leader {

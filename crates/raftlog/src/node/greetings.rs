@@ -73,7 +73,8 @@ async fn greet(
     loop {
         let next = ticks.next(interval);
         if callers.greet(member).await {
-            let (links, opened) = (Arc::clone(&callers.links), opened.clone());
+            let links = Arc::clone(&callers.links);
+            let opened = opened.clone();
             // The other member keeps one spare tunnel, so a newer task ends this one.
             offers.spawn(async move {
                 while let Some(tunnel) = links.offer_tunnel(member).await

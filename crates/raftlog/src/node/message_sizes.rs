@@ -17,7 +17,8 @@ impl Node {
     /// Whether a member responds within `limit` to a small ping, while a large one times out. The small ping uses an open
     /// connection, because a TLS handshake is large. The large one also tries new connections, because one may have died.
     pub async fn reaches_only_with_small_messages(&self, member: u64, limit: Duration) -> bool {
-        let (links, padded) = (&self.inner.links, || PaddedPing { padding: PADDING.into() });
+        let links = &self.inner.links;
+        let padded = || PaddedPing { padding: PADDING.into() };
         let small = links.unary::<_, PingMessage>(member, Purpose::Control, PING, PingMessage {});
         let urls = links.urls_of(member);
         let on_new =

@@ -108,7 +108,8 @@ pub(super) async fn start(
 
     let transfer = context.transfer(&config, &raft, &log, &leadership, &membership);
     let failover = context.watch_leader(parts, &config, &transfer);
-    let (links, confirmations) = (Arc::clone(&context.links), Arc::clone(&context.confirmations));
+    let links = Arc::clone(&context.links);
+    let confirmations = Arc::clone(&context.confirmations);
     let (read_index, rounds) =
         ReadIndex::new(raft.clone(), log.clone(), links, confirmations, leadership.clone());
     parts.spawn("read indexes", rounds);
@@ -257,7 +258,9 @@ impl NodeContext {
         openraft: Arc<openraft::Config>,
         queue: Arc<ApplyQueue>,
     ) -> Result<(Raft, Arc<AtomicU64>)> {
-        let (log, failure, dir) = (parts.log.clone(), parts.failure.clone(), self.snapshot_dir.clone());
+        let log = parts.log.clone();
+        let failure = parts.failure.clone();
+        let dir = self.snapshot_dir.clone();
         let lag = Arc::new(Lag::new(config, log.durable(), log.metrics()));
         let state_machine = StateMachine::new(queue, log.clone(), failure, dir.clone(), Arc::clone(&lag));
         let snapshots_installed = state_machine.installed();

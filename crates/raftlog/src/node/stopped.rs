@@ -35,7 +35,8 @@ impl Node {
         owner: Option<(u64, u64)>,
         application: &mut impl Application,
     ) -> Result<()> {
-        let (disk, failure) = (Arc::new(RocksDisk::open(dir)?), Failure::new());
+        let disk = Arc::new(RocksDisk::open(dir)?);
+        let failure = Failure::new();
         let sole_voter = Arc::new(SoleVoter::new(0));
         let (log, writer) = LogStore::open(Host::REAL, disk, 0, failure.clone(), sole_voter, Arc::default())?;
         let replayed = async {

@@ -97,7 +97,8 @@ mod tests {
     #[tokio::test]
     async fn a_node_stops_if_a_task_ends_or_panics() {
         for how in ["ended", "panicked"] {
-            let (disk, failure) = (Arc::new(MemoryLog::default()), Failure::new());
+            let disk = Arc::new(MemoryLog::default());
+            let failure = Failure::new();
             let sole_voter = Arc::new(SoleVoter::new(1));
             let (log, writer) =
                 LogStore::open(Host::REAL, disk, 0, failure.clone(), sole_voter, Arc::default()).unwrap();

@@ -48,7 +48,8 @@ async fn a_silent_leader_is_replaced_after_two_election_timeouts_at_most() {
 async fn after_a_failed_election_a_shorter_log_makes_no_member_stand() {
     let members = Members::open(|_| {}).await;
     let (old, term) = members.settled().await;
-    let (short, long) = (old % 3 + 1, (old + 1) % 3 + 1);
+    let short = old % 3 + 1;
+    let long = (old + 1) % 3 + 1;
     members.pipes.cut(Cuts::isolate(short));
     members.nodes[&old].propose("more".into()).await.unwrap();
     members.pipes.cut(Cuts::isolate(old));
@@ -159,7 +160,8 @@ async fn a_leader_that_the_others_can_call_again_leads_on_after_its_return() {
 async fn reports_of_an_unreachable_leader_are_forgotten_if_others_replace_it() {
     let members = Members::open(|_| {}).await;
     let (leader, _) = members.settled().await;
-    let (follower, other) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    let follower = leader % 3 + 1;
+    let other = (leader + 1) % 3 + 1;
     let reach = &members.nodes[&follower].inner.transfer.reach;
     reach.told(other, Report { is_cut_off: true, ..Report::default() });
     until("forgetting", || reach.report_of(other).is_none().then_some(())).await;
@@ -219,7 +221,8 @@ async fn only_the_vote_of_a_quorum_for_this_leader_confirms_it() {
 async fn a_removed_leader_confirms_no_read_after_a_restart() {
     let members = Members::open(|_| {}).await;
     let (leader, _) = members.settled().await;
-    let (last, other) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    let last = leader % 3 + 1;
+    let other = (leader + 1) % 3 + 1;
     let vote = members.nodes[&last].inner.log.vote().unwrap();
     assert_eq!(vote.leader_id.voted_for, leader);
     for id in [other, leader] {

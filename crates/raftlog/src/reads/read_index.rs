@@ -203,7 +203,8 @@ async fn here(
     pings: &Arc<Pings>,
     confirmations: &Confirmations,
 ) -> Result<u64, Missed> {
-    let (begun, committed) = (confirmations.now(), log.saved_commit().map_or(0, |last| last.index));
+    let begun = confirmations.now();
+    let committed = log.saved_commit().map_or(0, |last| last.index);
     let view = LeaderView::of(raft).await?;
     for voter in view.membership.voter_ids().filter(|voter| *voter != view.vote.leader_id.voted_for) {
         pings.send(voter, view.vote);
@@ -266,7 +267,8 @@ mod tests {
     async fn a_leader_of_three_asks_no_other_member_for_the_read_of_a_follower() {
         let members = Members::open(|_| {}).await;
         let (leader, _) = members.settled().await;
-        let (asker, third) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+        let asker = leader % 3 + 1;
+        let third = (leader + 1) % 3 + 1;
         members.nodes[&asker].read_index().await.unwrap();
         let sent = || members.nodes[&leader].metrics().peers[&third].round_trips.count();
         let before = sent();

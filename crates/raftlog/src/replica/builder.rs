@@ -111,7 +111,8 @@ impl<M: Machine> ReplicaBuilder<M> {
     async fn spawn(mut self, origin: ReplicaOrigin<M>) -> Result<Replica<M>> {
         self.check()?;
         let listener = self.listener.take().map(TcpListener::into_std).transpose().map_err(cannot_start)?;
-        let ((mut opened, ready), (stop, dropped)) = (oneshot::channel(), oneshot::channel::<()>());
+        let (mut opened, ready) = oneshot::channel();
+        let (stop, dropped) = oneshot::channel::<()>();
         // A node that loses its runtime, or whose start is cancelled, would keep its threads and its directory.
         let thread = JoinedThread::spawn("raftlog-replica", move || {
             let runtime = match runtime::Builder::new_current_thread().enable_all().build() {
@@ -155,7 +156,9 @@ impl<M: Machine> ReplicaBuilder<M> {
     ) -> Result<Replica<M>> {
         let Self { mut config, tls, change_timeout, .. } = self;
         let listener = listener.map(TcpListener::from_std).transpose().map_err(cannot_start)?;
-        let (listens, has_tls, timeout) = (listener.is_some(), tls.is_some(), config.proposal_timeout);
+        let listens = listener.is_some();
+        let has_tls = tls.is_some();
+        let timeout = config.proposal_timeout;
         // The node gives up first, because it knows whether a leader has taken the command.
         config.proposal_timeout -= timeout / 10;
         if let Some(settings) = &tls {
@@ -227,7 +230,8 @@ async fn listen(
 
 /// The URL to which a sole voter moves. A member with other voters needs their consent, because it may be a copy.
 fn new_url(node: &Node, config: &Config) -> Option<String> {
-    let (membership, urls) = (node.newest_membership(), &config.bootstrap.get(&config.id)?.peer_urls);
+    let membership = node.newest_membership();
+    let urls = &config.bootstrap.get(&config.id)?.peer_urls;
     let known = &membership.members.get(&config.id)?.peer_urls;
     urls.first().filter(|url| membership.voters.iter().eq([&config.id]) && !known.contains(url)).cloned()
 }

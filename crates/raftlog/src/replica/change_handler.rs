@@ -100,7 +100,8 @@ impl ChangeRequest {
         // The membership that decides is committed, and includes all changes that succeeded before the request.
         node.read_index_as_leader().await.ok_or(ChangeError::NotLeader).map_err(waits)?;
         let (basis, membership) = node.settled_membership().await.map_err(waits)?;
-        let (id, own) = (self.id, node.status().id);
+        let id = self.id;
+        let own = node.status().id;
         let Some(url) = self.url else {
             if self.is_repeated && !membership.members.contains_key(&id) {
                 return Ok(());
@@ -206,8 +207,10 @@ impl RequestHandler for ChangeHandler {
     }
 
     fn answer(&self, _from: u64, request: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
-        let (node, election_timeout) = (self.node.get().and_then(Weak::upgrade), self.election_timeout);
-        let (standing, version) = (self.standing.clone(), self.version);
+        let node = self.node.get().and_then(Weak::upgrade);
+        let election_timeout = self.election_timeout;
+        let standing = self.standing.clone();
+        let version = self.version;
         async move {
             if request.is_empty() {
                 let missing_bytes = node.map_or(0, |node| node.snapshot_missing_bytes());

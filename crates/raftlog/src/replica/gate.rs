@@ -42,7 +42,8 @@ struct HeldCommand {
 impl Gate {
     /// Starts a task that ends with the gate.
     pub(super) fn start(node: Node, config: &Config, standing: watch::Receiver<Standing>) -> Self {
-        let ((queue, queued), held) = (mpsc::unbounded_channel(), Arc::default());
+        let (queue, queued) = mpsc::unbounded_channel();
+        let held = Arc::default();
         tokio::spawn(release(node.clone(), standing.clone(), queued, Arc::clone(&held)));
         let pending = Arc::new(Pending::new(config.pending_bytes_max));
         Self { node, standing, queue, held, pending, timeout: config.proposal_timeout }
@@ -57,7 +58,8 @@ impl Gate {
         let Ok(_share) = self.pending.take(entry.len()) else {
             return Either::Left(future::ready(Err(ReplicaError::Overloaded)));
         };
-        let ((reply, passed), deadline) = (oneshot::channel(), deadline_after(self.timeout));
+        let (reply, passed) = oneshot::channel();
+        let deadline = deadline_after(self.timeout);
         self.held.fetch_add(1, Ordering::AcqRel);
         self.queue.send(HeldCommand { entry, needed, deadline, reply, _share }).ok();
         Either::Right(async { passed.await.unwrap_or(Err(ReplicaError::Stopped)) })

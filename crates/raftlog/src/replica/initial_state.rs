@@ -36,7 +36,8 @@ pub(super) async fn agree(
 ) -> Option<()> {
     // The first voters rarely start at the same moment. A command that waits meanwhile must still succeed.
     let patience = (2 * config.election_timeout).min(config.proposal_timeout / 4);
-    let (begun, mut applied_before) = (Instant::now(), None);
+    let begun = Instant::now();
+    let mut applied_before = None;
     while !standing.borrow().is_founded {
         let reports = standing::reports(node, patience).await;
         // What a member has applied before its report is applied here, too.
@@ -50,7 +51,8 @@ pub(super) async fn agree(
         if is_complete || begun.elapsed() >= patience {
             // All members can load the file of the oldest version.
             let versions = reports.iter().filter_map(|(id, report)| Some((report.as_ref()?.version, *id)));
-            let (oldest, applied) = (versions.min(), node.status().applied);
+            let oldest = versions.min();
+            let applied = node.status().applied;
             let stands_still = std::mem::replace(&mut applied_before, applied) == applied;
             match oldest.filter(|(_, id)| *id == config.id || stands_still) {
                 Some((version, _)) => _ = propose(node, config, version, file).await,
@@ -69,10 +71,12 @@ async fn propose(node: &Node, config: &Config, version: u32, path: &Path) -> Opt
             node.fail("reading the initial state", error);
         }
     };
-    let (file, attempt) = (File::open(path).map_err(unreadable).ok()?, Host::REAL.random().to_be_bytes());
+    let file = File::open(path).map_err(unreadable).ok()?;
+    let attempt = Host::REAL.random().to_be_bytes();
     node.propose(ReplicaEntry::Version(version).encode()).await.ok()?;
     loop {
-        let (mut bytes, length) = (Vec::new(), (config.pending_bytes_max / 2).clamp(1, PIECE_BYTES));
+        let mut bytes = Vec::new();
+        let length = (config.pending_bytes_max / 2).clamp(1, PIECE_BYTES);
         (&file).take(length).read_to_end(&mut bytes).map_err(unreadable).ok()?;
         node.propose(ReplicaEntry::Piece { attempt, bytes: &bytes }.encode()).await.ok()?;
         if bytes.is_empty() {

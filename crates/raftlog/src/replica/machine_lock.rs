@@ -46,7 +46,8 @@ impl<T> MachineLock<T> {
     pub(super) async fn read<R>(&self, read: impl FnOnce(&T) -> R) -> R {
         // A loop of reads must not starve the other tasks of its runtime.
         tokio::task::coop::consume_budget().await;
-        let (mut called, mut _place) = (None, None);
+        let mut called = None;
+        let mut _place = None;
         loop {
             let released = self.released.notified();
             if let Ok(value) = self.value.try_read() {
@@ -103,7 +104,8 @@ mod tests {
 
     #[test]
     fn a_slow_reader_gets_in_between_writes_that_never_end() {
-        let (lock, has_read) = (MachineLock::new(0), AtomicBool::new(false));
+        let lock = MachineLock::new(0);
+        let has_read = AtomicBool::new(false);
         let mut read = pin!(lock.read(|writes| *writes));
         assert_eq!(lock.write(|_| read.as_mut().now_or_never()), None);
         thread::scope(|scope| {

@@ -62,8 +62,8 @@ impl<M: Machine> ReplicaOrigin<M> {
                 };
                 let mut checksum = 0;
                 if founds {
-                    (header.applied, header.founders) =
-                        (ENTRY_0, Founders::checksum(&config.bootstrap, None));
+                    header.applied = ENTRY_0;
+                    header.founders = Founders::checksum(&config.bootstrap, None);
                     checksum = found(&dir, &header, |to| machine.save(to))?;
                 }
                 StateFile { header, content: machine, checksum }

@@ -54,7 +54,8 @@ impl<M: Machine> Saver<'_, M> {
     pub(super) async fn run(&self) -> io::Error {
         // The file of entry 0 does not show that there is a log, so a lost log would go unnoticed.
         let has_only_log = self.saved() == 0 && self.shared.standing.borrow().is_founded;
-        let (mut attempted, mut due) = (0, has_only_log.then(Instant::now));
+        let mut attempted = 0;
+        let mut due = has_only_log.then(Instant::now);
         loop {
             sleep(self.config.heartbeat).await;
             let has_adopted = self.shared.has_adopted.swap(false, Ordering::Relaxed);
@@ -64,7 +65,8 @@ impl<M: Machine> Saver<'_, M> {
                 }
                 while !self.has_grown(attempted, OVERDUE) && !self.claim_turn().await {}
             }
-            (attempted, due) = (self.applied(), None);
+            attempted = self.applied();
+            due = None;
             let begun = Instant::now();
             match self.save().await {
                 // After an adoption, a first voter that starts late gets a snapshot, which older libraries know, too.
@@ -90,16 +92,19 @@ impl<M: Machine> Saver<'_, M> {
     }
 
     pub(super) async fn save(&self) -> io::Result<()> {
-        let (shared, begun) = (Arc::clone(self.shared), Instant::now());
+        let shared = Arc::clone(self.shared);
+        let begun = Instant::now();
         shared.unsaved_bytes.store(0, Ordering::Relaxed);
         self.announce(true);
         let saved = Host::REAL.blocking(move || shared.save()).await;
         self.announce(false);
         let has_saved = saved.map_err(|_| io::Error::other("the machine has panicked"))??;
         self.metrics.send_modify(|metrics| {
-            (metrics.lacks_space, metrics.lacks_descriptors) = (false, false);
+            metrics.lacks_space = false;
+            metrics.lacks_descriptors = false;
             if has_saved {
-                (metrics.completed, metrics.last_duration) = (metrics.completed + 1, begun.elapsed());
+                metrics.completed += 1;
+                metrics.last_duration = begun.elapsed();
             }
         });
         Ok(())

@@ -71,7 +71,8 @@ fn failed() -> io::Error {
 
 impl<M: Machine> SharedMachine<M> {
     pub(super) fn new(dir: StateDir, file: StateFile<M>) -> Arc<Self> {
-        let (founders, standing) = (Founders::default(), watch::Sender::default());
+        let founders = Founders::default();
+        let standing = watch::Sender::default();
         founders.learn(file.header.founders);
         let state = file.into();
         publish(&standing, &state);
@@ -149,7 +150,8 @@ impl<M: Machine> SharedMachine<M> {
 fn publish<M>(standing: &watch::Sender<Standing>, state: &MachineState<M>) {
     standing.send_if_modified(|now| {
         let before = (now.cluster_version, now.is_founded);
-        (now.cluster_version, now.initial_checksum) = (state.cluster_version, state.initial_checksum);
+        now.cluster_version = state.cluster_version;
+        now.initial_checksum = state.initial_checksum;
         now.is_founded |= state.applied.last.is_some() && state.initial_checksum.is_none();
         before != (now.cluster_version, now.is_founded)
     });

@@ -110,7 +110,8 @@ impl StateDir {
 
     /// Puts the file into `dir`, and returns its position.
     pub(super) fn link_into(&self, dir: &Path) -> io::Result<Applied> {
-        let (saved, link) = (self.saved.lock(), dir.join(NAME));
+        let saved = self.saved.lock();
+        let link = dir.join(NAME);
         fs::hard_link(self.path(), &link).or_else(|_| fs::copy(self.path(), &link).map(drop))?;
         Ok(saved.clone())
     }
@@ -131,8 +132,8 @@ mod tests {
         let at = |index| Applied { last: Some(LogId { term: 1, index }), membership: None };
         for (saved, winner) in [(5, "received"), (12, "saved")] {
             let dir = tempfile::tempdir().unwrap();
-            let (state_dir, received) =
-                (StateDir::lock(dir.path(), &|| false).unwrap(), dir.path().join("received"));
+            let state_dir = StateDir::lock(dir.path(), &|| false).unwrap();
+            let received = dir.path().join("received");
             fs::write(&received, "received").unwrap();
             let write = |to: &mut dyn Write| {
                 state_dir.install(&received, &at(9))?;

@@ -39,8 +39,8 @@ pub(crate) fn encode(
     header: &StateHeader,
     save: impl FnOnce(&mut dyn Write) -> io::Result<()>,
 ) -> io::Result<u32> {
-    let (mut to, applied) =
-        (BufWriter::with_capacity(BUFFER_BYTES, Crc32cWriter::new(to)), header.applied.to_bytes());
+    let mut to = BufWriter::with_capacity(BUFFER_BYTES, Crc32cWriter::new(to));
+    let applied = header.applied.to_bytes();
     let (format, versions) = match [header.cluster_version, header.state_version] {
         [1, 1] => (UNVERSIONED, Vec::new()),
         versions => (VERSIONED, versions.map(u32::to_be_bytes).concat()),
@@ -74,7 +74,8 @@ pub(crate) fn decode<T>(
             "the file has an unknown format: it is no saved machine, is damaged, or needs a newer library",
         );
     }
-    let (length, mut summed) = (file.seek(SeekFrom::End(-4))?, Crc32cWriter::new(io::sink()));
+    let length = file.seek(SeekFrom::End(-4))?;
+    let mut summed = Crc32cWriter::new(io::sink());
     file.rewind()?;
     io::copy(&mut file.by_ref().take(length), &mut summed)?;
     let checksum = u32::from_be_bytes(array(&mut file)?);
@@ -82,11 +83,13 @@ pub(crate) fn decode<T>(
         return invalid("the file is damaged: its checksum is wrong");
     }
     file.rewind()?;
-    let (mut rest, mut applied) = (file.take(length), Vec::new());
+    let mut rest = file.take(length);
+    let mut applied = Vec::new();
     let has_versions = array(&mut rest)? == VERSIONED;
     let length = u64::from_be_bytes(array(&mut rest)?);
     rest.by_ref().take(length).read_to_end(&mut applied)?;
-    let (applied, founders) = (Applied::from_bytes(&applied)?, array(&mut rest)?);
+    let applied = Applied::from_bytes(&applied)?;
+    let founders = array(&mut rest)?;
     let mut version = || if has_versions { array(&mut rest).map(u32::from_be_bytes) } else { Ok(1) };
     let header = StateHeader { applied, founders, cluster_version: version()?, state_version: version()? };
     Ok(StateFile { content: load(&header, &mut rest)?, header, checksum })

@@ -60,7 +60,10 @@ async fn agree<M: Machine>(node: &Node, config: &Config, shared: &SharedMachine<
     initial_state::agree(node, config, shared.standing.subscribe(), &shared.dir.path()).await?;
     loop {
         let outdated = cluster_version::raise(node, config, &shared.standing, M::VERSION).await;
-        shared.standing.send_modify(|now| (now.is_founded, now.outdated) = (true, Some(outdated)));
+        shared.standing.send_modify(|now| {
+            now.is_founded = true;
+            now.outdated = Some(outdated);
+        });
         if shared.standing.borrow().cluster_version >= M::VERSION {
             return Some(());
         }

@@ -60,8 +60,8 @@ impl PeerService {
         let load = |settings| Acceptor::new(settings, Side::Peer { skip_san_verification: false });
         let acceptor = self.inner.log.host().blocking(move || tls.map(load).transpose()).await;
         let acceptor = acceptor.map_err(Error::of_task)?.map_err(|error| Error::Config(error.to_string()))?;
-        let (source, stopped) =
-            (TcpSource::new(listener, acceptor.map(Arc::new)), self.inner.proposer.stopped.clone());
+        let source = TcpSource::new(listener, acceptor.map(Arc::new));
+        let stopped = self.inner.proposer.stopped.clone();
         let respond = move |request| {
             let service = self.clone();
             async move { service.serve(request).await }

@@ -36,11 +36,12 @@ pub(super) fn append(
 ) -> impl Stream<Item = Result<AppendResult<TypeConfig>, Fatal<TypeConfig>>> {
     let bytes_max = host.limit("received KiB", (bytes_max >> 10).clamp(1, 1 << 18)) << 10;
     let bytes_max = u32::try_from(bytes_max).expect("it is at most 256 MiB");
-    let (room, (hold, mut held)) = (Arc::new(Semaphore::new(bytes_max as usize)), mpsc::unbounded_channel());
+    let room = Arc::new(Semaphore::new(bytes_max as usize));
+    let (hold, mut held) = mpsc::unbounded_channel();
     let mut requests = requests
         .then(move |request| {
-            let (bytes, hold) =
-                (u32::try_from(size(&request)).unwrap_or(u32::MAX).min(bytes_max), hold.clone());
+            let bytes = u32::try_from(size(&request)).unwrap_or(u32::MAX).min(bytes_max);
+            let hold = hold.clone();
             Arc::clone(&room).acquire_many_owned(bytes).map(move |permit| {
                 drop(hold.send(permit));
                 request

@@ -47,7 +47,8 @@ impl FlushPolicy {
         let Some(last) = new.last() else { return };
         self.bytes += new.iter().map(|entry| entry.data.len() as u64).sum::<u64>();
         if self.bytes > self.bytes_max || self.first_due.is_some_and(|due| due <= last.index) {
-            (self.bytes, self.first_due) = (0, None);
+            self.bytes = 0;
+            self.first_due = None;
             // Sending fails if a request is pending, which is enough.
             self.due.try_send(()).ok();
         }
@@ -56,7 +57,8 @@ impl FlushPolicy {
     /// The snapshot that openraft takes at its start purges nothing, and so does not count.
     pub(super) fn flushed(&mut self, applied: Option<LogId>) {
         if applied.is_some_and(|last| last.index > self.inherited) {
-            (self.bytes, self.first_due) = (0, None);
+            self.bytes = 0;
+            self.first_due = None;
         }
     }
 }

@@ -68,7 +68,8 @@ struct Fixture {
 impl Fixture {
     fn new(durable: u64) -> Self {
         let (published, applied) = watch::channel(None);
-        let (queue, durable) = (Arc::new(ApplyQueue::default()), Arc::new(Durable::new(durable)));
+        let queue = Arc::new(ApplyQueue::default());
+        let durable = Arc::new(Durable::new(durable));
         let batches = Batches::default();
         let worker = ApplyWorker {
             host: host::Host::REAL,
@@ -178,7 +179,8 @@ async fn a_snapshot_started_before_a_transfer_does_not_allow_purging() {
     let mut fixture = Fixture::new(100);
     let lag = Arc::new(Lag::new(&Config::new(1, 1, "unused"), Arc::clone(&fixture.durable), Arc::default()));
     let applied = |index| Applied { last: Some(LogId { term: 1, index }), membership: None };
-    let (disk, sole_voter) = (Arc::new(MemoryLog::default()), Arc::new(SoleVoter::new(1)));
+    let disk = Arc::new(MemoryLog::default());
+    let sole_voter = Arc::new(SoleVoter::new(1));
     let (log, _writer) =
         LogStore::open(host::Host::REAL, disk, 0, Failure::new(), sole_voter, Arc::default()).unwrap();
     log.close();
@@ -208,7 +210,8 @@ async fn a_snapshot_started_before_a_transfer_does_not_allow_purging() {
 #[tokio::test]
 async fn a_backlog_of_large_entries_is_read_in_pieces_as_the_application_takes_them() {
     const MIB: usize = 1 << 20;
-    let (disk, sole_voter) = (Arc::new(MemoryLog::default()), Arc::new(SoleVoter::new(1)));
+    let disk = Arc::new(MemoryLog::default());
+    let sole_voter = Arc::new(SoleVoter::new(1));
     let (mut log, _writer) =
         LogStore::open(host::Host::REAL, disk, 0, Failure::new(), sole_voter, Arc::default()).unwrap();
     let mut backlog: Vec<LogEntry> = entries(0..40).collect();

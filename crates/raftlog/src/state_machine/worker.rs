@@ -197,8 +197,10 @@ impl ApplyWorker {
             drop(reply.send(Ok(flushed)));
             return Ok(());
         };
-        let (before, failure) = (self.flushing.take(), self.failure.clone());
-        let (host, applied) = (self.host, self.applied.clone());
+        let before = self.flushing.take();
+        let failure = self.failure.clone();
+        let host = self.host;
+        let applied = self.applied.clone();
         let run = async move {
             if let Some(before) = before
                 && before.join().await.is_err()

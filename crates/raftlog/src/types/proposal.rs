@@ -172,7 +172,8 @@ impl<T> Responder<T> {
 impl Responder<ClientWriteResult<TypeConfig>> {
     /// The proposal resolves, and releases its share, when the entry is committed.
     pub(crate) fn until_commit(share: Share) -> (Self, Proposal) {
-        let ((commit, committed), (complete, completed)) = (oneshot::channel(), oneshot::channel());
+        let (commit, committed) = oneshot::channel();
+        let (complete, completed) = oneshot::channel();
         let proposal = Proposal::routed(committed.or_else(|_| Proposal::waiting(completed)));
         (Self { outcome: Outcome::Commit(Some(commit), complete), share: Some(share) }, proposal)
     }

@@ -95,7 +95,8 @@ impl Proposer {
             self.reroute(submission, share);
             return Ok(());
         }
-        let (this, bytes) = (Arc::clone(self), data.len());
+        let this = Arc::clone(self);
+        let bytes = data.len();
         let responder = Responder::on_failure(share, move |error| match error {
             ProposeError::NotLeader { .. } => match this.pending.take(bytes) {
                 Ok(share) => this.reroute(submission, share),

@@ -50,7 +50,8 @@ struct QueuedProposal {
 impl ProposalQueue {
     /// Also returns the task that empties the queue. It ends with the node.
     pub(crate) fn new(proposer: Arc<Proposer>) -> (Self, impl Future<Output = ()>) {
-        let ((queue, queued), unfinished) = (mpsc::unbounded_channel(), Arc::<AtomicUsize>::default());
+        let (queue, queued) = mpsc::unbounded_channel();
+        let unfinished = Arc::<AtomicUsize>::default();
         let this = Self { proposer: Arc::clone(&proposer), queue, unfinished: Arc::clone(&unfinished) };
         (this, async move { drop(proposer.until_stopped(run(&proposer, queued, &unfinished)).await) })
     }
@@ -123,7 +124,8 @@ async fn run(
     mut queued: mpsc::UnboundedReceiver<QueuedProposal>,
     unfinished: &AtomicUsize,
 ) -> Result<(), ProposeError> {
-    let (mut waiting, mut leadership) = (VecDeque::new(), proposer.leadership.clone());
+    let mut waiting = VecDeque::new();
+    let mut leadership = proposer.leadership.clone();
     let finish = |(proposal, outcome): (QueuedProposal, Proposed)| {
         drop(proposal.share);
         unfinished.fetch_sub(1, Ordering::AcqRel);
@@ -139,7 +141,8 @@ async fn run(
             bytes += proposal.data.len();
             bytes <= BATCH_BYTES
         });
-        let (length, now) = (1 + more.count(), *leadership.borrow_and_update());
+        let length = 1 + more.count();
+        let now = *leadership.borrow_and_update();
         let mut outcomes = attempt(proposer, now, &mut waiting.make_contiguous()[..length]).await;
         while matches!(outcomes.last(), Some(Err(ProposeError::NotLeader { .. }))) {
             outcomes.pop();
@@ -158,7 +161,8 @@ async fn run(
 /// Passes entries to the leader. Those after the last outcome were not proposed.
 async fn attempt(proposer: &Proposer, leadership: Leadership, batch: &mut [QueuedProposal]) -> Vec<Proposed> {
     let Some(leader) = leadership.leader else { return Vec::new() };
-    let (length, deadline) = (batch.len(), batch[0].deadline);
+    let length = batch.len();
+    let deadline = batch[0].deadline;
     let outcomes = async {
         if leadership.is_leader {
             // A proposal on the leader takes its own share.

@@ -11,7 +11,9 @@ use crate::cluster::{Cluster, Site, TIMEOUT, applied, soon};
 /// Copies the data of a member, and runs the copy at another URL. The copy advertises that URL, or the original's URL.
 pub(crate) async fn copy(cluster: &mut Cluster, id: u64, tells_its_url: bool) -> Site {
     cluster.stop(id).await;
-    let (dir, listener, original) = (TempDir::new().unwrap(), Listener::bind().await, cluster.at(id));
+    let dir = TempDir::new().unwrap();
+    let listener = Listener::bind().await;
+    let original = cluster.at(id);
     let copied = Command::new("cp").arg("-a").arg(original.dir.path().join(".")).arg(dir.path()).status();
     assert!(copied.unwrap().success());
     let url = if tells_its_url { listener.url.clone() } else { original.listener.url.clone() };
@@ -62,7 +64,8 @@ async fn a_copy_at_another_url_is_refused_and_gets_no_entries() {
     for tells_its_url in [true, false] {
         let mut cluster = Cluster::start(3).await;
         let leader = cluster.leader().await;
-        let (copied, third) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+        let copied = leader % 3 + 1;
+        let third = (leader + 1) % 3 + 1;
         commit(&cluster.node(copied)).await;
         let copy = copy(&mut cluster, copied, tells_its_url).await;
         let last = node(&copy).status().last;
@@ -89,7 +92,8 @@ async fn a_copy_at_another_url_is_refused_and_gets_no_entries() {
 async fn an_update_of_the_urls_admits_the_process_there_in_place_of_the_old_one() {
     let mut cluster = Cluster::start(1).await;
     cluster.leader().await;
-    let (leader, member) = (cluster.node(1), cluster.site(2).await);
+    let leader = cluster.node(1);
+    let member = cluster.site(2).await;
     soon("adding", leader.change_membership(Change::AddLearner { id: 2, member }, "2".into())).await.unwrap();
     cluster.open(2).await;
     commit(&cluster.node(2)).await;
@@ -109,12 +113,14 @@ async fn an_update_of_the_urls_admits_the_process_there_in_place_of_the_old_one(
 async fn a_voter_that_has_missed_a_move_elects_the_moved_member() {
     let mut cluster = Cluster::start(3).await;
     let leader = cluster.leader().await;
-    let (moved, stale) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    let moved = leader % 3 + 1;
+    let stale = (leader + 1) % 3 + 1;
     commit(&cluster.node(stale)).await;
     commit(&cluster.node(moved)).await;
     cluster.stop(stale).await;
     let listener = Listener::bind().await;
-    let (update, node) = (Change::Update { id: moved, member: listener.member() }, cluster.node(leader));
+    let update = Change::Update { id: moved, member: listener.member() };
+    let node = cluster.node(leader);
     soon("the update", node.change_membership(update, "moved".into())).await.unwrap();
     cluster.stop(leader).await;
     cluster.stop(moved).await;
@@ -131,7 +137,8 @@ async fn a_voter_that_has_missed_a_move_elects_the_moved_member() {
 async fn calls_name_the_host_of_the_url_that_responds() {
     let mut cluster = Cluster::start(1).await;
     cluster.leader().await;
-    let (leader, mut member) = (cluster.node(1), cluster.site(2).await);
+    let leader = cluster.node(1);
+    let mut member = cluster.site(2).await;
     let closed = Listener::bind().await.url;
     member.peer_urls.insert(0, closed);
     soon("adding", leader.change_membership(Change::AddLearner { id: 2, member }, "2".into())).await.unwrap();

@@ -117,7 +117,8 @@ async fn disconnected_leaders_and_followers_report_that_there_is_no_leader() {
 async fn leadership_is_only_transferred_to_a_live_voter() {
     let mut cluster = Cluster::start(3).await;
     let leader = cluster.leader().await;
-    let (target, node) = (leader % 3 + 1, cluster.node(leader));
+    let target = leader % 3 + 1;
+    let node = cluster.node(leader);
     soon("a proposal", node.propose("x".into())).await.unwrap();
     let unknown = node.transfer_leadership(9).await;
     assert!(matches!(unknown, Err(TransferError::Unfit { to: 9, .. })), "{unknown:?}");
@@ -134,7 +135,8 @@ async fn leadership_is_only_transferred_to_a_live_voter() {
     soon("a proposal", node.propose("through the new leader".into())).await.unwrap();
 
     // openraft would stop the writes and wait for the target.
-    let (node, dead) = (cluster.node(target), target % 3 + 1);
+    let node = cluster.node(target);
+    let dead = target % 3 + 1;
     cluster.stop(dead).await;
     let silence = async {
         while node.progress()[&dead].acknowledged.is_some_and(|age| age <= ELECTION / 2) {
@@ -152,7 +154,8 @@ async fn leadership_is_only_transferred_to_a_live_voter() {
 async fn a_voter_without_a_link_to_the_leader_gets_a_leader_that_it_reaches() {
     let mut cluster = Cluster::start(3).await;
     let leader = cluster.leader().await;
-    let (missed, third) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    let missed = leader % 3 + 1;
+    let third = (leader + 1) % 3 + 1;
     cluster.cuts.isolate(leader, [missed]);
     let mut leadership = cluster.node(missed).leadership();
     soon("the transfer", leadership.wait_for(|l| l.leader == Some(third))).await.unwrap();

@@ -62,7 +62,8 @@ async fn a_leader_cannot_be_demoted() {
 async fn a_member_can_be_demoted_and_removed() {
     let mut cluster = Cluster::start(3).await;
     let leader = cluster.leader().await;
-    let (victim, node) = (leader % 3 + 1, cluster.node(leader));
+    let victim = leader % 3 + 1;
+    let node = cluster.node(leader);
     let demoted = soon("demoting", node.change_membership(Change::Demote { id: victim }, "bye".into())).await;
     // As a learner the member still receives this entry.
     applied(&cluster.node(victim), demoted.unwrap().index).await;
@@ -93,7 +94,8 @@ async fn a_leader_that_removes_itself_transfers_its_leadership() {
 async fn a_member_is_reached_at_its_updated_url() {
     let mut cluster = Cluster::start(3).await;
     let leader = cluster.leader().await;
-    let (moving, node) = (leader % 3 + 1, cluster.node(leader));
+    let moving = leader % 3 + 1;
+    let node = cluster.node(leader);
     cluster.stop(moving).await;
     let listener = Listener::bind().await;
     let member = listener.member();
@@ -115,7 +117,8 @@ async fn a_member_is_reached_at_its_updated_url() {
 async fn a_running_member_receives_writes_after_its_url_changed() {
     let mut cluster = Cluster::start(2).await;
     let leader = cluster.leader().await;
-    let (moving, node) = (3 - leader, cluster.node(leader));
+    let moving = 3 - leader;
+    let node = cluster.node(leader);
     let mut second = Listener::bind().await;
     cluster.listeners.lock().unwrap().insert(second.url.clone(), moving);
     second.serve(cluster.node(moving).peer_service()).await;
@@ -166,7 +169,8 @@ async fn a_forced_new_cluster_accepts_new_members() {
 async fn a_member_with_a_new_log_stops_and_elects_nobody() {
     let mut cluster = Cluster::start(3).await;
     let leader = cluster.leader().await;
-    let (emptied, behind) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    let emptied = leader % 3 + 1;
+    let behind = (leader + 1) % 3 + 1;
     for id in [emptied, behind] {
         soon("a proposal", cluster.node(id).propose("before".into())).await.unwrap();
     }
@@ -176,7 +180,8 @@ async fn a_member_with_a_new_log_stops_and_elects_nobody() {
     cluster.stop(emptied).await;
     cluster.stop(leader).await;
     let site = cluster.at(emptied);
-    (site.dir, site.journal) = (tempfile::tempdir().unwrap(), Default::default());
+    site.dir = tempfile::tempdir().unwrap();
+    site.journal = Default::default();
     cluster.open(behind).await;
     for _ in 0..2 {
         cluster.open(emptied).await;

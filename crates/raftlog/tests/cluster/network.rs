@@ -151,8 +151,8 @@ impl Dial for Dialer {
             let begun = *stalls.borrow();
             tokio::spawn(async move {
                 let is_cut = cuts.wait_for(|cuts| cuts.contains(&(this.from, to)));
-                let ((mut ours, mut our_end), (mut theirs, mut their_end)) =
-                    (tokio::io::split(theirs), tokio::io::split(socket));
+                let (mut ours, mut our_end) = tokio::io::split(theirs);
+                let (mut theirs, mut their_end) = tokio::io::split(socket);
                 let passed = async {
                     let is_slow = || *this.cuts.slow.lock().unwrap() == Some(to);
                     tokio::select! {
@@ -236,19 +236,25 @@ impl Listener {
             },
         };
         let in_vain = [("/Append", Arc::clone(&self.mute)), ("/SnapshotSend", Arc::clone(&self.deaf))];
-        let (torn, arrived) = (Arc::clone(&self.torn), Arc::clone(&self.arrived));
-        let (hosts, silent) = (Arc::clone(&self.hosts), Arc::clone(&self.silent));
+        let torn = Arc::clone(&self.torn);
+        let arrived = Arc::clone(&self.arrived);
+        let hosts = Arc::clone(&self.hosts);
+        let silent = Arc::clone(&self.silent);
         let lost = Arc::clone(&self.lost);
         self.serving = Some(tokio::spawn(async move {
             let mut connections = tokio::task::JoinSet::new();
             while let Ok((stream, _)) = socket.accept().await {
-                let (peers, in_vain) = (peers.clone(), in_vain.clone());
-                let (torn, arrived) = (Arc::clone(&torn), Arc::clone(&arrived));
-                let (hosts, silent) = (Arc::clone(&hosts), Arc::clone(&silent));
+                let peers = peers.clone();
+                let in_vain = in_vain.clone();
+                let torn = Arc::clone(&torn);
+                let arrived = Arc::clone(&arrived);
+                let hosts = Arc::clone(&hosts);
+                let silent = Arc::clone(&silent);
                 let lost = Arc::clone(&lost);
                 let service = service_fn(move |request: http::Request<Incoming>| {
                     hosts.lock().unwrap().push(request.uri().authority().unwrap().to_string());
-                    let (peers, in_vain) = (peers.clone(), in_vain.clone());
+                    let peers = peers.clone();
+                    let in_vain = in_vain.clone();
                     let is_snapshot = request.uri().path().ends_with("/SnapshotSend");
                     let most = if is_snapshot { torn.swap(usize::MAX, SeqCst) } else { usize::MAX };
                     let arrived = Arc::clone(&arrived);

@@ -56,7 +56,8 @@ impl RequestHandler for Beacon {
 async fn entries_are_sent_again_to_a_member_that_does_not_confirm_them() {
     let mut cluster = Cluster::start(3).await;
     let leader = cluster.leader().await;
-    let (first, second) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    let first = leader % 3 + 1;
+    let second = (leader + 1) % 3 + 1;
     for follower in [first, second] {
         cluster.stop(follower).await;
         cluster.at(follower).listener.mute.store(1, Ordering::SeqCst);

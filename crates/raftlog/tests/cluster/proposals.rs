@@ -59,7 +59,8 @@ async fn an_application_can_submit_at_any_member_from_its_own_thread() {
             node.submit(data, |error| panic!("{error}")).unwrap();
         });
         submitted.join().unwrap();
-        let (node, data) = (cluster.node(id), Bytes::from(format!("from {id}")));
+        let node = cluster.node(id);
+        let data = Bytes::from(format!("from {id}"));
         let mut applied = node.applied();
         while !cluster.data(id).contains(&data) {
             soon("applying", applied.changed()).await.unwrap();
@@ -88,7 +89,8 @@ async fn reads_at_any_member_are_linearizable() {
 async fn a_read_index_request_that_times_out_is_counted() {
     let mut cluster = Cluster::start(3).await;
     let leader = cluster.leader().await;
-    let (node, reader) = (cluster.node(leader), cluster.node(leader));
+    let node = cluster.node(leader);
+    let reader = cluster.node(leader);
     // There is always a read in progress, also at the moment of the cut.
     let reading = tokio::spawn(async move { while reader.read_index().await.is_ok() {} });
     soon("a read", node.read_index()).await.unwrap();
@@ -108,7 +110,8 @@ async fn a_read_index_request_that_times_out_is_counted() {
 async fn a_follower_does_not_wait_for_a_replaced_leader() {
     let mut cluster = Cluster::start(3).await;
     let old = cluster.leader().await;
-    let (follower, other) = (old % 3 + 1, (old + 1) % 3 + 1);
+    let follower = old % 3 + 1;
+    let other = (old + 1) % 3 + 1;
     cluster.cuts.isolate(old, [other]);
     cluster.cuts.cut(old, follower);
     let left_behind = cluster.node(follower).propose("left behind".into());

@@ -14,7 +14,8 @@ use crate::journal::HUGE;
 async fn a_member_that_is_far_behind_receives_a_snapshot_and_then_entries() {
     let mut cluster = Cluster::start_with(3, 20).await;
     let leader = cluster.leader().await;
-    let (slow, node) = (leader % 3 + 1, cluster.node(leader));
+    let slow = leader % 3 + 1;
+    let node = cluster.node(leader);
     cluster.stop(slow).await;
     for n in 0..200u64 {
         soon("a proposal", node.propose(n.to_string().into())).await.unwrap();
@@ -63,7 +64,8 @@ async fn a_member_that_is_far_behind_receives_a_snapshot_and_then_entries() {
 async fn a_log_above_its_limit_keeps_its_newest_entries_and_an_absent_member_catches_up() {
     let mut cluster = Cluster::start_with(3, 10_000).await;
     let leader = cluster.leader().await;
-    let (absent, node) = (leader % 3 + 1, cluster.node(leader));
+    let absent = leader % 3 + 1;
+    let node = cluster.node(leader);
     cluster.stop(absent).await;
     // These 256 KiB do not compress.
     let hasher = RandomState::new();
@@ -94,7 +96,8 @@ async fn a_log_above_its_limit_keeps_its_newest_entries_and_an_absent_member_cat
 async fn the_log_is_not_kept_for_a_member_that_refuses_its_snapshot() {
     let mut cluster = Cluster::start_with(3, 10_000).await;
     let leader = cluster.leader().await;
-    let (full, node) = (leader % 3 + 1, cluster.node(leader));
+    let full = leader % 3 + 1;
+    let node = cluster.node(leader);
     cluster.stop(full).await;
     let hasher = RandomState::new();
     let data: Bytes = (0..32 << 10).flat_map(|word: u32| hasher.hash_one(word).to_le_bytes()).collect();
@@ -125,7 +128,8 @@ async fn the_log_is_not_kept_for_a_member_that_refuses_its_snapshot() {
 async fn a_snapshot_that_is_not_read_times_out_and_is_sent_again() {
     let mut cluster = Cluster::start_with(3, 20).await;
     let leader = cluster.leader().await;
-    let (slow, node) = (leader % 3 + 1, cluster.node(leader));
+    let slow = leader % 3 + 1;
+    let node = cluster.node(leader);
     cluster.stop(slow).await;
     // The data is much larger than all network buffers.
     let data = Bytes::from(vec![7; 64 << 10]);
@@ -150,7 +154,8 @@ async fn a_snapshot_that_is_not_read_times_out_and_is_sent_again() {
 async fn the_snapshot_of_a_new_leader_replaces_that_of_a_silent_one() {
     let mut cluster = Cluster::start_with(3, 20).await;
     let leader = cluster.leader().await;
-    let (slow, next) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    let slow = leader % 3 + 1;
+    let next = (leader + 1) % 3 + 1;
     cluster.stop(slow).await;
     while [leader, next].iter().any(|id| cluster.node(*id).status().purged.is_none_or(|upto| upto.index < 50))
     {
@@ -244,7 +249,8 @@ async fn a_snapshot_is_sent_once_although_its_transfer_and_its_installation_are_
 async fn the_log_is_not_kept_for_a_member_that_cannot_keep_up() {
     let mut cluster = Cluster::start_with(3, 100).await;
     let leader = cluster.leader().await;
-    let (slow, node) = (leader % 3 + 1, cluster.node(leader));
+    let slow = leader % 3 + 1;
+    let node = cluster.node(leader);
     let first = soon("a proposal", node.propose("first".into())).await.unwrap();
     applied(&cluster.node(slow), first.index).await;
     cluster.cuts.slow(Some(slow));

@@ -64,7 +64,8 @@ async fn one_of_two_voters_moves_once_the_other_skips_the_verification() {
     cluster.skip_url_verification = true;
     restart(&mut cluster, 1).await;
     commit(&cluster.node(2)).await;
-    let (leader, member) = (cluster.leader().await, cluster.at(2).listener.member());
+    let leader = cluster.leader().await;
+    let member = cluster.at(2).listener.member();
     let update = Change::Update { id: 2, member };
     soon("the update", cluster.node(leader).change_membership(update, "moved".into())).await.unwrap();
 
@@ -115,7 +116,8 @@ async fn a_second_process_does_not_replace_one_that_responds_in_its_tunnels() {
     cluster.cuts.cut(1, 2);
     cluster.open(2).await;
     commit(&cluster.node(2)).await;
-    let (copy, original) = (copy(&mut cluster, 2, true).await, cluster.node(2));
+    let copy = copy(&mut cluster, 2, true).await;
+    let original = cluster.node(2);
     let (first, second) = tokio::select! {
         _ = original.read_index() => (&original, node(&copy)),
         _ = soon("a read", node(&copy).read_index()) => (node(&copy), &original),
@@ -130,7 +132,8 @@ async fn a_second_process_does_not_replace_one_that_responds_in_its_tunnels() {
 async fn assert_refused_for_some_greetings(learner: &raftlog::Node) {
     soon("the loss of the leader", learner.leadership().wait_for(|now| now.leader.is_none())).await.unwrap();
     let failures = || learner.metrics().peers[&1].failures;
-    let (before, mut interval) = (failures(), tokio::time::interval(crate::cluster::HEARTBEAT));
+    let before = failures();
+    let mut interval = tokio::time::interval(crate::cluster::HEARTBEAT);
     while failures() < before + 3 {
         refusal(learner, 1).await;
         interval.tick().await;

@@ -11,7 +11,9 @@ use crate::replica::{Sites, under_load, until};
 #[tokio::test]
 async fn a_backup_under_load_becomes_a_cluster_that_an_old_member_does_not_disturb() {
     let sites = Sites::new();
-    let (old, backup, mut range) = (sites.three(|_| Counter::<2>(0)).await, sites.path("backup"), 0..=0);
+    let old = sites.three(|_| Counter::<2>(0)).await;
+    let backup = sites.path("backup");
+    let mut range = 0..=0;
     under_load(&old[0], async {
         let before = old[2].propose("add").await.unwrap().unwrap();
         old[1].backup(&backup).await.unwrap();
@@ -39,7 +41,8 @@ async fn a_backup_under_load_becomes_a_cluster_that_an_old_member_does_not_distu
 #[tokio::test]
 async fn a_restore_can_be_repeated_and_refuses_other_data_and_unusable_files() {
     let sites = Sites::new();
-    let (source, backup) = (sites.single(1).open(Counter::<2>(20)).await.unwrap(), sites.path("backup"));
+    let source = sites.single(1).open(Counter::<2>(20)).await.unwrap();
+    let backup = sites.path("backup");
     source.backup(&backup).await.unwrap();
     for wrong in ["1", "1/../1/raftlog-machine", "missing/backup"] {
         assert!(matches!(source.backup(sites.path(wrong)).await, Err(ReplicaError::Backup(_))), "{wrong}");

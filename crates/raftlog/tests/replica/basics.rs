@@ -43,7 +43,9 @@ async fn a_cluster_with_tls_grows_by_snapshots_keeps_the_order_and_shrinks() {
         let url = format!("https://{}", listener.local_addr().unwrap());
         let mut config = Config::new(id, 7, dir.path().join(id.to_string()));
         // The log is purged once, before the second member joins.
-        (config.snapshot_bytes, config.keep_entries, config.proposal_timeout) = (100_000, 0, TIMEOUT);
+        config.snapshot_bytes = 100_000;
+        config.keep_entries = 0;
+        config.proposal_timeout = TIMEOUT;
         let builder = Replica::builder(config).bootstrap((id == 1).then_some((id, &url)));
         let replica = builder.listen(listener).tls(tls.clone()).open(Tape::default()).await.unwrap();
         if let Some(previous) = replicas.last() {
@@ -107,7 +109,8 @@ impl ReplicaPort {
 /// Regression: each of these mistakes gave a member a different state, or made it useless, without an error.
 #[tokio::test]
 async fn wrong_settings_are_harmless_or_refused() {
-    let (dir, ports) = (tempfile::tempdir().unwrap(), [(); 3].map(|()| ReplicaPort::new()));
+    let dir = tempfile::tempdir().unwrap();
+    let ports = [(); 3].map(|()| ReplicaPort::new());
     let port = |id: u64| &ports[usize::try_from(id).unwrap() - 1];
     let member = |id| port(id).member(id, dir.path(), Duration::from_millis(500));
     let found = |id| member(id).bootstrap([(id, port(id).url())]).open(Tape(b"first".into()));

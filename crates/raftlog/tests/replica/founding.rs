@@ -55,7 +55,8 @@ impl Machine for Words {
 
 #[tokio::test]
 async fn equal_states_with_different_bytes_stop_no_member() {
-    let (sites, mut length) = (Sites::new(), 2500);
+    let sites = Sites::new();
+    let mut length = 2500;
     for _start in 0..2 {
         // The state has several pieces.
         let all = sites.three(|_| Words((0..2500).map(|number| format!("{number:01000}")).collect())).await;

@@ -34,8 +34,8 @@ fn a_change_of_membership_follows_the_new_leader() {
             replica.read(|_| ()).await.unwrap();
         }
         let leader = replicas.iter().position(|replica| replica.status().is_leader).unwrap();
-        let ((thaw, frozen), (has_frozen, freezing)) =
-            (mpsc::channel::<()>(), tokio::sync::oneshot::channel());
+        let (thaw, frozen) = mpsc::channel::<()>();
+        let (has_frozen, freezing) = tokio::sync::oneshot::channel();
         runtimes[leader].spawn(async move {
             has_frozen.send(()).unwrap();
             frozen.recv().ok()

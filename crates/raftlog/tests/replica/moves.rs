@@ -8,10 +8,12 @@ use crate::replica::{Sites, soon, under_load, until};
 /// Regression: the commands of the other members failed.
 #[tokio::test]
 async fn a_leader_hands_over_before_it_stops() {
-    let (sites, mut expected) = (Sites::new(), 0);
+    let sites = Sites::new();
+    let mut expected = 0;
     let mut all = sites.three(|_| Counter::<1>(0)).await;
     for _ in 0..3 {
-        let (id, mut leadership) = (all[0].status().id, all[0].leadership());
+        let id = all[0].status().id;
+        let mut leadership = all[0].leadership();
         let stop =
             async { expected += under_load(&all[2], async { all[0].shutdown().await.unwrap() }).await };
         let added = under_load(&all[1], stop).await;
@@ -58,7 +60,8 @@ async fn a_forced_cluster_needs_a_member_and_keeps_the_url_from_its_log() {
 /// Regression: the survivor kept its old URL, so new members refused it.
 #[tokio::test]
 async fn the_survivor_of_a_lost_quorum_grows_at_another_url() {
-    let (before, after) = (Sites::new(), Sites::new());
+    let before = Sites::new();
+    let after = Sites::new();
     let all = before.three(|_| Counter::<1>(0)).await;
     all[1].propose("add").await.unwrap();
     let id = all[1].status().id;
@@ -77,7 +80,8 @@ async fn the_survivor_of_a_lost_quorum_grows_at_another_url() {
     assert_eq!(copy.membership(), all[1].membership());
     copy.shutdown().await.unwrap();
 
-    let (survivor, mut added) = (open(Some(Default::default())).await.unwrap(), Vec::new());
+    let survivor = open(Some(Default::default())).await.unwrap();
+    let mut added = Vec::new();
     for (id, expected) in [(4, 2), (5, 3)] {
         let new = after.member(id).open(Counter::<1>(0)).await.unwrap();
         survivor.add_voter(id, after.url(id)).await.unwrap();

@@ -83,7 +83,8 @@ async fn propose_many(replica: &Replica<BrakedCounter>, count: usize) {
 /// Regression: all members saved at the same entry, and the leader saved twice for each new member.
 #[tokio::test]
 async fn members_save_in_turns_and_meanwhile_take_commands_and_a_new_member() {
-    let (sites, (initial, brake)) = (Sites { snapshot_entries: 50, ..Sites::new() }, braked(1, true));
+    let sites = Sites { snapshot_entries: 50, ..Sites::new() };
+    let (initial, brake) = braked(1, true);
     let all = sites.three(|_| initial).await;
     let held = brake.lock.write().await;
     propose_many(&all[0], 50).await;
@@ -109,7 +110,8 @@ async fn members_save_in_turns_and_meanwhile_take_commands_and_a_new_member() {
 
 #[tokio::test]
 async fn a_leader_without_snapshots_serves_the_other_members_while_it_saves() {
-    let (sites, (initial, brake)) = (Sites::new(), braked(2, false));
+    let sites = Sites::new();
+    let (initial, brake) = braked(2, false);
     let all = sites.three(|_| initial).await;
     all[0].propose("").await.unwrap();
     let held = brake.lock.write().await;
@@ -130,7 +132,8 @@ async fn a_leader_without_snapshots_serves_the_other_members_while_it_saves() {
 /// Regression: a leader that had become the only member read its state before it had applied what the other one had.
 #[tokio::test]
 async fn a_leader_that_is_left_alone_reads_the_commands_of_the_removed_member() {
-    let (sites, (initial, brake)) = (Sites::new(), braked(3, false));
+    let sites = Sites::new();
+    let (initial, brake) = braked(3, false);
     let all = sites.three(|_| initial).await;
     all[0].remove(all[2].status().id).await.unwrap();
     all[0].propose("").await.unwrap();
@@ -155,8 +158,10 @@ async fn a_leader_that_is_left_alone_reads_the_commands_of_the_removed_member() 
 
 #[tokio::test]
 async fn a_failed_save_stops_the_member_and_a_failed_backup_does_not() {
-    let (sites, (initial, brake)) = (Sites { snapshot_entries: 20, ..Sites::new() }, braked(4, false));
-    let (replica, backup) = (sites.single(1).open(initial).await.unwrap(), sites.path("backup"));
+    let sites = Sites { snapshot_entries: 20, ..Sites::new() };
+    let (initial, brake) = braked(4, false);
+    let replica = sites.single(1).open(initial).await.unwrap();
+    let backup = sites.path("backup");
     replica.propose("").await.unwrap();
     tokio::try_join!(replica.backup(&backup), replica.backup(&backup)).unwrap();
 

@@ -24,7 +24,8 @@ async fn restart<const VERSION: u32>(
 async fn a_rolling_upgrade_refuses_only_new_commands_and_keeps_the_states_equal() {
     let sites = Sites::new();
     let old = sites.three(|_| Counter::<1>(100)).await;
-    let (mut new, last) = (Vec::new(), old[2].status().id);
+    let mut new = Vec::new();
+    let last = old[2].status().id;
     let upgrade = async {
         let tried = restart::<2>(&sites, &old[0]).await;
         let rolled_back = restart::<1>(&sites, &tried).await;

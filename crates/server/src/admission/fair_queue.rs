@@ -69,7 +69,8 @@ impl<T> FairQueue<T> {
 
     /// Adds a request after the others of its connection.
     pub(crate) fn push(&mut self, connection: ConnectionId, size: usize, request: T) -> QueuePlace {
-        let (number, start) = (self.next_number, self.clock);
+        let number = self.next_number;
+        let start = self.clock;
         self.next_number += 1;
         let new = || ConnectionLine { requests: BTreeMap::new(), start, size: 0 };
         let line = self.lines.entry(connection).or_insert_with(new);
@@ -196,7 +197,8 @@ mod tests {
         while let Some((connection, number)) = next(&mut queue) {
             assert_eq!(number * sizes[connection], served[connection]);
             served[connection] += sizes[connection];
-            let (least, most) = (served.iter().min().unwrap(), served.iter().max().unwrap());
+            let least = served.iter().min().unwrap();
+            let most = served.iter().max().unwrap();
             assert!(most - least <= 2 * sizes[3], "{served:?}");
         }
         assert_eq!((queue.size, queue.heads.len()), (0, 0));

@@ -118,7 +118,8 @@ impl<'a> Partial<'a> {
 
     /// Moves the part to a value that a stream can own.
     pub(crate) fn take(&mut self) -> Partial<'static> {
-        let (memory, connection) = (Cow::Owned(RequestMemory::clone(&self.memory)), self.connection);
+        let memory = Cow::Owned(RequestMemory::clone(&self.memory));
+        let connection = self.connection;
         let bytes = std::mem::take(&mut self.bytes);
         Partial { memory, connection, bytes, late: self.late.take(), turn: self.turn.take() }
     }
@@ -126,7 +127,8 @@ impl<'a> Partial<'a> {
     /// Sets the part of this call. Returns `false` and changes nothing if the connection may not hold that much.
     pub(crate) fn hold(&mut self, mut bytes: usize) -> bool {
         if let Some(UploadTurn::Granted(turn)) = self.turn.as_deref_mut() {
-            (turn.held, bytes) = (bytes, bytes.saturating_sub(turn.reserved));
+            turn.held = bytes;
+            bytes = bytes.saturating_sub(turn.reserved);
         }
         let pool = &self.memory.received;
         if bytes < self.bytes {
@@ -148,8 +150,9 @@ impl<'a> Partial<'a> {
         received: usize,
         rest: usize,
     ) -> Poll<Result<(), Status>> {
-        let (connection, whole, window) =
-            (self.connection, received.saturating_add(rest), self.memory.windows.stream);
+        let connection = self.connection;
+        let whole = received.saturating_add(rest);
+        let window = self.memory.windows.stream;
         let is_first = self.turn.is_none();
         let has_resumed = matches!(self.turn.as_deref(), Some(UploadTurn::Returned { received: before }) if received > *before);
         // The client sends one window in any case.
@@ -169,8 +172,8 @@ impl<'a> Partial<'a> {
         match self.turn.as_deref_mut() {
             Some(UploadTurn::Awaited { grant, is_first, .. }) => {
                 let Poll::Ready(permit) = grant.poll_unpin(cx) else { return self.poll_late(cx).map(Err) };
-                let (is_probe, goal) =
-                    (*is_first, received + if *is_first { window + 1 } else { PACE_BYTES });
+                let is_probe = *is_first;
+                let goal = received + if *is_first { window + 1 } else { PACE_BYTES };
                 let due = Box::pin(sleep(interval(is_probe)));
                 let turn =
                     GrantedTurn { _permit: permit, reserved: whole, received, held: 0, goal, due, is_probe };
@@ -180,7 +183,8 @@ impl<'a> Partial<'a> {
             Some(UploadTurn::Granted(turn)) => {
                 turn.received = received;
                 if received >= turn.goal {
-                    (turn.goal, turn.is_probe) = (received + PACE_BYTES, false);
+                    turn.goal = received + PACE_BYTES;
+                    turn.is_probe = false;
                     turn.due.set(sleep(PACE_INTERVAL));
                 }
             }
@@ -200,11 +204,13 @@ impl<'a> Partial<'a> {
                 if !std::mem::take(&mut turn.is_probe) {
                     return Poll::Ready(status::TIMEOUT.into());
                 }
-                let (held, received) = (turn.held, turn.received);
+                let held = turn.held;
+                let received = turn.received;
                 if pool.used() + held <= pool.capacity() / 8 * 7
                     && pool.try_grow(self.connection, self.bytes, held - self.bytes)
                 {
-                    (self.bytes, self.late) = (held, None);
+                    self.bytes = held;
+                    self.late = None;
                     self.turn = Some(Box::new(UploadTurn::Returned { received }));
                     break;
                 }
@@ -265,7 +271,9 @@ mod tests {
     fn a_connection_leaves_memory_for_the_requests_of_others() {
         let admission = admission();
         let call = |connection| Partial::new(&admission, ConnectionId::new(connection));
-        let (mut first, mut second, mut other) = (call(1), call(1), call(2));
+        let mut first = call(1);
+        let mut second = call(1);
+        let mut other = call(2);
         assert!(first.hold(49 * MIB - 1000));
         assert!(!second.hold(1001) && second.hold(1000));
         assert!(other.hold(1000) && !call(2).hold(4 * MIB) && other.hold(7 * MIB));
@@ -302,7 +310,8 @@ mod tests {
             (2 * PACE_BYTES, true, MESSAGE_TIMEOUT),
             (0, false, MESSAGE_TIMEOUT),
         ] {
-            let (admission, begun) = (admission(), Instant::now());
+            let admission = admission();
+            let begun = Instant::now();
             let [mut upload, mut other, mut small] =
                 [1, 2, 3].map(|n| Partial::new(&admission, ConnectionId::new(n)));
             assert!(may_read(&mut upload, 0, 8 * MIB));

@@ -265,7 +265,9 @@ mod tests {
     #[test]
     fn waiting_requests_follow_the_capacity() {
         let pool = Pool::new(10);
-        let (first, mut second, mut third) = (ask(&pool, 1, 10), ask(&pool, 2, 10), ask(&pool, 3, 10));
+        let first = ask(&pool, 1, 10);
+        let mut second = ask(&pool, 2, 10);
+        let mut third = ask(&pool, 3, 10);
         pool.resize(20);
         assert!(is_granted(&mut second) && !is_granted(&mut third));
         pool.resize(5);
@@ -282,7 +284,8 @@ mod tests {
             seed % end
         };
         for _ in 0..200 {
-            let (pool, mut asked) = (Pool::new(20), Vec::new());
+            let pool = Pool::new(20);
+            let mut asked = Vec::new();
             for _ in 0..40 {
                 asked.push(ask(&pool, random(4) as u64, 1 + random(30)));
                 if random(2) == 0 {

@@ -27,7 +27,8 @@ impl AuditLog {
     ///
     /// A standby that `has_skipped` revisions gets only their result, with deletes under other revisions than the source had.
     pub(crate) fn record_commit(&self, mut last: i64, outcome: &Outcome, has_skipped: bool) {
-        let (now, queue) = (self.now(), &self.state.queue);
+        let now = self.now();
+        let queue = &self.state.queue;
         let mut requests = outcome.commit.changes.iter().peekable();
         let mut deletes = outcome.bulk_deletes.iter().peekable();
         let mut pending = (Vec::with_capacity(requests.len() * LINE_BYTES), Extent::default());
@@ -60,7 +61,8 @@ impl AuditLog {
                     for change in &request.changes {
                         let mut record = AuditRecord { key: &change.key, ..deleted(cause, revision, &now) };
                         if change.kind == ChangeKind::Put {
-                            (record.event, record.lease) = (AuditEvent::Put, change.lease.get());
+                            record.event = AuditEvent::Put;
+                            record.lease = change.lease.get();
                         }
                         record.write(&self.state.member, &mut pending.0);
                     }

@@ -104,7 +104,8 @@ impl AuditFile {
     /// The last revision that the end of the file accounts for. A stream has none.
     pub(super) fn last_revision(&self) -> Option<i64> {
         let Self::Regular(RegularFile { path, .. }) = self else { return None };
-        let (mut file, mut tail) = (File::open(path).ok()?, Vec::new());
+        let mut file = File::open(path).ok()?;
+        let mut tail = Vec::new();
         file.seek(SeekFrom::Start(file.metadata().ok()?.len().saturating_sub(TAIL_BYTES))).ok()?;
         file.take(TAIL_BYTES).read_to_end(&mut tail).ok()?;
         tail.rsplit(|byte| *byte == b'\n').find_map(|line| {
@@ -186,7 +187,8 @@ pub(super) fn fit(rotation: LogRotation, bytes_max: u64) -> (LogRotation, u64) {
 
 /// Opens a file, and ends a line that a crash or a full disk has cut.
 fn open_regular(path: &Path, rotation: LogRotation) -> io::Result<Rotated> {
-    let (rotated, mut last) = (Rotated::open_with_mode(path.to_owned(), Some(rotation), 0o600)?, [b'\n']);
+    let rotated = Rotated::open_with_mode(path.to_owned(), Some(rotation), 0o600)?;
+    let mut last = [b'\n'];
     if let (Some(end), Ok(reader)) = (rotated.file().metadata()?.len().checked_sub(1), File::open(path)) {
         reader.read_exact_at(&mut last, end)?;
     }

@@ -108,7 +108,8 @@ fn time(out: &mut Vec<u8>, micros: u64) {
         /// The last second with its text.
         static LAST: Cell<(u64, [u8; 19])> = const { Cell::new((0, *b"1970-01-01T00:00:00")) };
     }
-    let (second, (last, mut date)) = (micros / 1_000_000, LAST.get());
+    let second = micros / 1_000_000;
+    let (last, mut date) = LAST.get();
     if second != last {
         let at = time::UtcDateTime::from_unix_timestamp(second.cast_signed())
             .unwrap_or(time::UtcDateTime::UNIX_EPOCH);

@@ -44,7 +44,8 @@ impl Repeats {
         let Author { address, user, certificate, via, time, .. } = record.author;
         // A client that retries may open a new connection each time.
         let ip = &address[..address.iter().rposition(|byte| *byte == b':').unwrap_or(0)];
-        let (user, mut hasher) = (user.as_deref().unwrap_or(record.user), DefaultHasher::new());
+        let user = user.as_deref().unwrap_or(record.user);
+        let mut hasher = DefaultHasher::new();
         let request = [via, record.operation.as_bytes(), record.key, record.result.as_bytes()];
         let fields: [&[&[u8]]; 4] = [&[], &[ip], &[user, certificate], &request];
         let groups = fields.map(|fields| {
@@ -61,10 +62,16 @@ impl Repeats {
             let copy = |text: &[u8]| Bytes::copy_from_slice(&text[..text.len().min(TEXT_BYTES_MAX + 1)]);
             let from = |first: usize, text: &[u8]| if level >= first { copy(text) } else { Bytes::new() };
             let text = |text: &str| String::from_utf8_lossy(&from(3, text.as_bytes())).into_owned();
-            let mut author = Author::default();
-            (author.time, author.address, author.via) = (*time, from(1, ip), from(3, via));
-            (author.user, author.certificate) = (Some(from(2, user)), from(2, certificate));
-            let (operation, key, result) = (text(record.operation), from(3, record.key), text(record.result));
+            let author = Author {
+                time: *time,
+                address: from(1, ip),
+                via: from(3, via),
+                user: Some(from(2, user)),
+                certificate: from(2, certificate),
+            };
+            let operation = text(record.operation);
+            let key = from(3, record.key);
+            let result = text(record.result);
             FoldedRefusals { author, operation, key, result, count: 0 }
         });
         folded.count += 1;
@@ -100,7 +107,9 @@ mod tests {
 
     /// The numbers stand for the address, the user, the key and the port.
     fn folds(repeats: &mut Repeats, [ip, user, key, port]: [u32; 4]) -> bool {
-        let (mut author, user, key) = (Author::default(), user.to_be_bytes(), key.to_be_bytes());
+        let mut author = Author::default();
+        let user = user.to_be_bytes();
+        let key = key.to_be_bytes();
         author.address = format!("[::{ip}]:{port}").into();
         repeats.folds(&AuditRecord {
             user: &user,

@@ -30,10 +30,12 @@ fn put(log: &AuditLog, revision: i64, keys: usize) {
 }
 
 fn outcome(revision: i64, keys: usize) -> Outcome {
-    let (mut outcome, mut cause) = (Outcome::default(), Cause::default());
+    let mut outcome = Outcome::default();
+    let mut cause = Cause::default();
     let changes = vec![mvcc::Change { key: format!("key-{revision}").into(), ..Default::default() }; keys];
     outcome.commit.changes.push(mvcc::Changes { main: revision, changes });
-    (outcome.commit.revision, cause.revision) = (revision, revision);
+    outcome.commit.revision = revision;
+    cause.revision = revision;
     outcome.causes.push(cause);
     outcome
 }
@@ -172,8 +174,8 @@ fn a_moved_deleted_or_torn_file_gets_whole_lines() {
 
 #[test]
 fn rotation_loses_no_line_and_keeps_the_files_private() {
-    let (dir, rotation) =
-        (tempfile::tempdir().unwrap(), LogRotation { max_bytes: 10, ..LogRotation::default() });
+    let dir = tempfile::tempdir().unwrap();
+    let rotation = LogRotation { max_bytes: 10, ..LogRotation::default() };
     let mut file = open(dir.path(), |config| config.audit_log_rotation = Some(rotation));
     (0..20).for_each(|_| file.write(b"line\n", 0).unwrap());
     let files: Vec<_> =
@@ -197,7 +199,9 @@ fn an_unusable_path_and_reads_without_a_log_are_errors() {
 #[test]
 fn a_read_is_recorded_if_its_range_overlaps_a_prefix() {
     let log = |prefix| start(AuditFile::Stream(tempfile::tempfile().unwrap()), &[prefix]);
-    let (some, all, keys) = (log("b/*"), log("*"), ["\0", "a", "b", "b/", "b/x", "b0", "c"]);
+    let some = log("b/*");
+    let all = log("*");
+    let keys = ["\0", "a", "b", "b/", "b/x", "b0", "c"];
     for key in keys {
         for end in keys.into_iter().filter(|end| *end > key).chain(["", "\0"]) {
             let reads = |one: &str| {
@@ -211,8 +215,10 @@ fn a_read_is_recorded_if_its_range_overlaps_a_prefix() {
 }
 
 fn line(key: &[u8], time: u64) -> Value {
-    let (mut author, mut line) = (Author::default(), Vec::new());
-    (author.time, author.certificate) = (time, key.to_vec().into());
+    let mut author = Author::default();
+    let mut line = Vec::new();
+    author.time = time;
+    author.certificate = key.to_vec().into();
     AuditRecord { key, user: key, ..AuditRecord::new(AuditEvent::Put, &author) }.write("7", &mut line);
     let line = String::from_utf8(line).unwrap();
     assert!(!line.strip_suffix('\n').unwrap().contains(char::is_control), "{line:?}");

@@ -27,7 +27,9 @@ struct AuditWriter {
 
 /// Runs until the queue is closed. The changes begin after `revision`.
 pub(super) async fn run(state: Arc<AuditState>, file: AuditFile, mut revision: i64) {
-    let (host, queue, nothing) = (state.host, &state.queue, Extent::default());
+    let host = state.host;
+    let queue = &state.queue;
+    let nothing = Extent::default();
     let mut writer = AuditWriter {
         state: Arc::clone(&state),
         file,
@@ -106,7 +108,8 @@ impl AuditWriter {
     fn write_counts(&mut self) {
         let counts = self.state.repeats.lock().take();
         for folded in counts {
-            let (record, mut line) = (folded.record(), Vec::new());
+            let record = folded.record();
+            let mut line = Vec::new();
             record.write(&self.state.member, &mut line);
             self.write(&Content::Lines(line), Extent { revisions: None, records: record.records });
         }
@@ -143,18 +146,21 @@ impl AuditWriter {
     }
 
     fn try_write(&mut self, content: &Content, extent: Extent) -> io::Result<()> {
-        let (state, mut lines) = (&*self.state, Vec::new());
+        let state = &*self.state;
+        let mut lines = Vec::new();
         let mut write = |lines: &[u8]| self.file.write(lines, state.disk_floor.load(Ordering::Relaxed));
         match content {
             Content::Lines(lines) => return write(lines),
             Content::Gap(loss) => {
-                let ((first_revision, revision), now) = (extent.revisions.unwrap_or_default(), state.now());
+                let (first_revision, revision) = extent.revisions.unwrap_or_default();
+                let now = state.now();
                 let gap = AuditRecord::new(AuditEvent::Gap, &now);
                 AuditRecord { first_revision, revision, records: extent.records, result: loss.name(), ..gap }
                     .write(&state.member, &mut lines);
             }
             Content::Deletes(delete, cause) => {
-                let (now, mut written) = (state.now(), Ok(()));
+                let now = state.now();
+                let mut written = Ok(());
                 delete.for_each(|key, _| {
                     if written.is_ok() {
                         AuditRecord { key, ..changes::deleted(cause, delete.revision(), &now) }

@@ -46,7 +46,8 @@ pub(crate) fn probing(unix_time: Duration) -> String {
 /// Asks a member at the first of its URLs that responds.
 async fn high_drift(host: Host, dial: &dyn Dial, peer: &Member) -> Option<Duration> {
     for url in &peer.peer_ur_ls {
-        let (url, asked) = (Url::parse(url).ok()?, host.unix_time());
+        let url = Url::parse(url).ok()?;
+        let asked = host.unix_time();
         if let Ok((_, body)) = fetch(dial, &url, Method::GET, "/raft/probing", Bytes::new(), TIMEOUT).await {
             return drift(&body, asked, host.unix_time()).filter(|drift| *drift > DRIFT_MAX);
         }

@@ -184,7 +184,8 @@ impl Checker {
         let Ok(own) = self.own().await else { return Ok(()) };
         let mut voters = self.member.members.list();
         voters.retain(|voter| !voter.is_learner);
-        let (local, hashes) = (self.member.member_id, self.all(&own, voters).await);
+        let local = self.member.member_id;
+        let hashes = self.all(&own, voters).await;
         if let Some((id, hash)) = hashes.iter().find(|(_, hash)| **hash != own.hash) {
             tracing::warn!(
                 local_member_id = local.to_string(),
@@ -236,7 +237,8 @@ impl Checker {
             hashes.extend(again.0);
             learners.extend(again.1);
         }
-        let (corrupt, revision) = (minority(&hashes, voters.len()), own.hash_revision);
+        let corrupt = minority(&hashes, voters.len());
+        let revision = own.hash_revision;
         if corrupt.is_empty() && hashes.len() == voters.len() {
             tracing::info!(revision, "successfully checked hash on whole cluster");
         }

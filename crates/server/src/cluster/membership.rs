@@ -233,7 +233,8 @@ impl Membership {
     /// Adjusts the raft membership to the members' records while this member is the leader.
     pub(crate) async fn reconcile(self: Arc<Self>) {
         let mut reconciler = Reconciler::default();
-        let (mut leadership, mut membership) = (self.node.leadership(), self.node.membership());
+        let mut leadership = self.node.leadership();
+        let mut membership = self.node.membership();
         let mut records = self.member.signals.members();
         loop {
             if !leadership.borrow_and_update().is_leader {
@@ -304,7 +305,8 @@ impl Membership {
             record.map(drop).ok_or(status::BAD_LEADER_TRANSFEREE)
         };
         check()?;
-        let (own, mut leadership) = (self.member.member_id.get(), self.node.leadership());
+        let own = self.member.member_id.get();
+        let mut leadership = self.node.leadership();
         tracing::info!(local_member_id = own, transferee_member_id = to, "leadership transfer starting");
         let moved = async {
             loop {

@@ -168,7 +168,8 @@ pub(crate) async fn hash_kv(
     member: &MemberState,
     request: &HashKvRequest,
 ) -> Result<HashKvResponse, Failure> {
-    let (reader, revision) = (member.reader.clone(), request.revision);
+    let reader = member.reader.clone();
+    let revision = request.revision;
     let found = member.hash(move || reader.hash_kv(revision));
     let found = found.await.map_err(|_| status::STOPPED)??;
     Ok(HashKvResponse {

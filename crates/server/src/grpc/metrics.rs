@@ -138,7 +138,8 @@ impl GrpcMetrics {
 
     /// Counts the end of a call, and returns its duration.
     fn end(&self, at: usize, began: Duration, code: Code) -> Duration {
-        let (method, took) = (&self.methods[at], self.clock.now().saturating_sub(began));
+        let method = &self.methods[at];
+        let took = self.clock.now().saturating_sub(began);
         method.handled[code as usize].add(1);
         method.took.add(took);
         took
@@ -252,7 +253,8 @@ impl Drop for SentMessages {
 /// Returns the number of messages that begin in these bytes. `rest` is how much the message before them
 /// lacked, and then how much the last one lacks.
 fn count(frames: &[u8], rest: &mut usize) -> usize {
-    let (mut at, mut messages) = (*rest, 0);
+    let mut at = *rest;
+    let mut messages = 0;
     while let Some([_, length @ ..]) =
         frames.get(at..).and_then(|frames| frames.first_chunk::<PREFIX_BYTES>())
     {

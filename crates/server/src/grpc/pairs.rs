@@ -88,7 +88,8 @@ impl PairCutter {
         if self.length < pairs.len() * SMALL_PAIR_BYTES {
             std::mem::take(&mut pairs).into_iter().for_each(|pair| self.push(&pair));
         }
-        let (mut pairs, share) = (pairs.into_iter(), share.shrink(self.length));
+        let mut pairs = pairs.into_iter();
+        let share = share.shrink(self.length);
         stream::iter((0..(PREFIX_BYTES + self.length).div_ceil(PIECE_BYTES)).map(move |_| {
             let _held = &share;
             loop {

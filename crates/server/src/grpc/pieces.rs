@@ -128,13 +128,15 @@ struct Progress {
 impl Progress {
     /// Aborts the response if its client is too slow. Returns the connection if it has waited for a piece.
     fn check(&mut self) -> Option<Waker> {
-        let (time, starved) = (self.checked.elapsed(), self.starved.take());
+        let time = self.checked.elapsed();
+        let starved = self.starved.take();
         self.checked += time;
         // Neither a slow disk nor a pause of the member is the client's fault.
         self.pace.excuse(if starved.is_some() { time } else { time.saturating_sub(CHECK_INTERVAL) });
         if matches!(self.pieces, Ok(Some(_))) && self.pace.is_too_slow() {
             tracing::warn!("aborting a response: the client reads it too slowly while others wait");
-            (self.pieces, self.next) = (Err(status::REQUEST_TOO_MANY_REQUESTS.into()), None);
+            self.pieces = Err(status::REQUEST_TOO_MANY_REQUESTS.into());
+            self.next = None;
         }
         starved
     }
@@ -145,7 +147,10 @@ impl Progress {
         let Poll::Ready(next) = pieces.poll_next_unpin(cx) else { return };
         let is_last = next.is_none() || pieces.size_hint().1 == Some(0);
         match next.transpose() {
-            Ok(next) if is_last => (self.pieces, self.next) = (Ok(None), next),
+            Ok(next) if is_last => {
+                self.pieces = Ok(None);
+                self.next = next;
+            }
             Ok(next) => self.next = next,
             Err(failure) => self.pieces = Err(failure),
         }
@@ -238,7 +243,8 @@ mod tests {
     /// Reads a piece at this interval until the time is over or the response ends. Returns their size, and
     /// the reason if the response was aborted.
     async fn read(response: &mut impl Frames, time: Duration, every: Duration) -> (usize, Option<Failure>) {
-        let (end, mut bytes) = (Instant::now() + time, 0);
+        let end = Instant::now() + time;
+        let mut bytes = 0;
         while Instant::now() < end {
             match poll_fn(|cx| response.poll_frames(cx)).await {
                 Some(Ok(piece)) => bytes += piece.len(),
@@ -288,7 +294,8 @@ mod tests {
     async fn slow_clients_in_a_row_do_not_add_up_their_times() {
         for every in [SECOND / 4, SECOND, 3 * SECOND, 3600 * SECOND] {
             for clients in 1..=4 {
-                let (admission, mut slow) = (admission(), tokio::task::JoinSet::new());
+                let admission = admission();
+                let mut slow = tokio::task::JoinSet::new();
                 for client in 1..=clients {
                     let response = respond(Arc::clone(&admission), client.into(), 16 * MIB);
                     slow.spawn(async move { read(&mut response.await, 7200 * SECOND, every).await });
@@ -305,7 +312,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_slow_disk_excuses_only_a_client_that_waits_for_it() {
         for is_waiting in [true, false] {
-            let (admission, connection) = (admission(), ConnectionId::new(1));
+            let admission = admission();
+            let connection = ConnectionId::new(1);
             let share = admission.reserve(connection, MIB).await;
             let slow_pieces = stream::iter(0..10).then(async |_| {
                 tokio::time::sleep(10 * SECOND).await;

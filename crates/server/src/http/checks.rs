@@ -90,7 +90,8 @@ impl Check {
 
 pub(super) async fn serve(server: &Arc<GrpcServer>, path: &str, query: &str) -> Response<Body> {
     let excluded: Vec<&str> = query.split('&').filter_map(|pair| pair.strip_prefix("exclude=")).collect();
-    let (mut lines, mut failed) = (String::new(), Vec::new());
+    let mut lines = String::new();
+    let mut failed = Vec::new();
     let mut known = Vec::new();
     for (at, check) in CHECKS.iter().enumerate().filter(|(_, check)| check.is_at(path)) {
         known.push(check.name);

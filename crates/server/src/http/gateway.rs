@@ -122,7 +122,8 @@ async fn answer(
     body: impl http_body::Body<Data = Bytes> + Send + Unpin + 'static,
 ) -> Response<Body> {
     let call = format!("/{}/{}", method.parent_service().full_name(), method.name());
-    let (limit, connection) = (server.limits.receive_bytes, ::serve::Origin::of(&head.extensions).connection);
+    let limit = server.limits.receive_bytes;
+    let connection = ::serve::Origin::of(&head.extensions).connection;
     let partial = Partial::new(&server.admission, connection).take();
     let requests = Requests::new(body, method.input(), !method.is_client_streaming(), limit, partial);
     let mut messages = Messages::made(Box::new(requests), limit, &server.admission, connection);
@@ -178,7 +179,8 @@ async fn one(
         return json::text(&message, &frame).map(Body::Full);
     }
     // The frame keeps its share until the text is counted instead.
-    let (admission, bytes) = (&server.admission, frame.len());
+    let admission = &server.admission;
+    let bytes = frame.len();
     let (text, _frame) =
         admission.run(connection, bytes, move || (json::text(&message, &frame), frame)).await?;
     if !reserves_memory(call) {
@@ -236,7 +238,8 @@ impl Frames for JsonLines {
 impl JsonLines {
     /// Returns the line with the error, and ends the stream after it.
     fn end(&mut self, failure: &Failure) -> Option<Result<Bytes, Failure>> {
-        (self.next, self.rest) = (Some(None), Bytes::new());
+        self.next = Some(None);
+        self.rest = Bytes::new();
         Some(Ok(last_line(failure).into()))
     }
 }
@@ -258,7 +261,8 @@ fn line(message: &MessageDescriptor, frames: &mut Bytes) -> Result<Vec<u8>, Fail
 
 /// The error of a stream. Patroni up to 4.1.0 reads `grpc_code` and `http_code`, which etcd 3.4 sends.
 fn last_line(failure: &Failure) -> String {
-    let (code, http_code) = (failure.code as u8, status(failure.code).as_u16());
+    let code = failure.code as u8;
+    let http_code = status(failure.code).as_u16();
     let error = serde_json::json!({ "code": code, "message": failure.text, "grpc_code": code, "http_code": http_code });
     format!("{{\"error\":{error}}}\n")
 }
@@ -342,7 +346,8 @@ mod tests {
         }
         let frames = Box::new(AtOnce(Some(frames.into())));
         let answer = many(METHODS["lease/keepalive"].output(), frames, SharedLines::default()).await;
-        let (mut body, mut chunks) = (answer.into_body(), Vec::new());
+        let mut body = answer.into_body();
+        let mut chunks = Vec::new();
         while let Some(frame) = body.frame().await {
             chunks.push(frame.unwrap().into_data().unwrap());
         }
@@ -363,7 +368,9 @@ mod tests {
             let answer = many(METHODS["watch"].output(), Box::new(AtOnce(Some(frame))), shared.clone()).await;
             answer.into_body().frame().await.unwrap().unwrap().into_data().unwrap()
         };
-        let (first, same, other) = (line(1).await, line(1).await, line(2).await);
+        let first = line(1).await;
+        let same = line(1).await;
+        let other = line(2).await;
         assert!(first.as_ptr() == same.as_ptr() && first != other);
     }
 }

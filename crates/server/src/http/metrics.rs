@@ -74,7 +74,8 @@ pub(super) async fn serve(server: &GrpcServer, with_gzip: bool) -> Response<Body
 fn server_state(page: &mut Page, server: &GrpcServer, log: &raftlog::Metrics) {
     let member = &server.member;
     // The applied index is read first, so that it is not greater than the committed index.
-    let (applied, raft) = (member.applied.index(), server.node.status());
+    let applied = member.applied.index();
+    let raft = server.node.status();
     let is_learner = member.members.is_learner();
     let committed = raft.committed.map_or(0, |committed| committed.index);
     page.gauge(
@@ -88,7 +89,8 @@ fn server_state(page: &mut Page, server: &GrpcServer, log: &raftlog::Metrics) {
     page.labelled("etcd_server_id", "ID of this member.", "server_id", &member.member_id.to_string());
     page.labelled("etcd_server_version", "Version of the server.", "server_version", ETCD_VERSION);
     page.about("etcd_rs_build_info", "gauge", "Version and commit of etcd-rs.");
-    let (version, git_sha) = (env!("CARGO_PKG_VERSION"), page::escaped(commit()));
+    let version = env!("CARGO_PKG_VERSION");
+    let git_sha = page::escaped(commit());
     page.line(format_args!("etcd_rs_build_info{{git_sha=\"{git_sha}\",version=\"{version}\"}} 1"));
     if let Some(version) = member.members.version() {
         let minor = version.rsplit_once('.').map_or(version.as_str(), |(minor, _)| minor);
@@ -136,7 +138,8 @@ fn server_state(page: &mut Page, server: &GrpcServer, log: &raftlog::Metrics) {
 
 /// These are zero on an idle member.
 fn in_flight(page: &mut Page, server: &GrpcServer) {
-    let (entries, bytes) = (server.member.proposals.in_flight(), server.admission.used_bytes());
+    let entries = server.member.proposals.in_flight();
+    let bytes = server.admission.used_bytes();
     page.gauge("etcd_rs_entries_in_flight", "Entries of this member that are not applied yet.", entries);
     page.gauge("etcd_rs_admitted_bytes", "Memory reserved for requests and responses.", bytes);
 }
@@ -148,7 +151,8 @@ fn promotions(page: &mut Page, promotions: &Promotions) {
         "Learners that this member, as the leader, promoted.",
         promotions.successes.get(),
     );
-    let (name, failures) = ("etcd_server_learner_promote_failures", promotions.failures());
+    let name = "etcd_server_learner_promote_failures";
+    let failures = promotions.failures();
     if !failures.is_empty() {
         page.about(name, "counter", "Learners that this member, as the leader, could not promote.");
     }
@@ -200,7 +204,8 @@ fn health(page: &mut Page, server: &GrpcServer) {
         page.about("etcd_debugging_server_alarms", "gauge", "Raised alarms.");
     }
     for alarm in alarms {
-        let (id, kind) = (alarm.member_id, alarm.alarm().as_str_name());
+        let id = alarm.member_id;
+        let kind = alarm.alarm().as_str_name();
         page.line(format_args!(
             "etcd_debugging_server_alarms{{alarm_type=\"{kind}\",server_id=\"{id:x}\"}} 1"
         ));
@@ -208,7 +213,8 @@ fn health(page: &mut Page, server: &GrpcServer) {
 }
 
 fn store(page: &mut Page, server: &GrpcServer, watches: watch::Stats) {
-    let (reader, counters) = (&server.member.reader, &server.member.counters);
+    let reader = &server.member.reader;
+    let counters = &server.member.counters;
     // Alerts compare the size with the quota, which counts live bytes, and request a defragmentation if less
     // than half of the size is in use. This store does not need to be defragmented, so both metrics report
     // live bytes, and the size of the files has its own metric.

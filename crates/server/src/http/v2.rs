@@ -24,7 +24,8 @@ pub(super) async fn serve(
     request: Request<Incoming>,
 ) -> Response<Body> {
     let (head, body) = request.into_parts();
-    let (admission, connection) = (&server.admission, ::serve::Origin::of(&head.extensions).connection);
+    let admission = &server.admission;
+    let connection = ::serve::Origin::of(&head.extensions).connection;
     // The body counts until the request is answered, because the request may wait for memory.
     let mut partial = Partial::new(admission, connection);
     let received = match read(body, ENCODED * server.limits.receive_bytes, &mut partial).await {
@@ -35,7 +36,8 @@ pub(super) async fn serve(
         Ok(received) => received,
         Err(failure) => return V2Client::refuse(failure).map(Body::Full),
     };
-    let (method, uri) = (head.method.clone(), head.uri.clone());
+    let method = head.method.clone();
+    let uri = head.uri.clone();
     let (mut head, body) = service.serve(&client, Request::from_parts(head, body)).await.into_parts();
     if head.status == http::StatusCode::UNAUTHORIZED {
         client.audit_refusal(&method, uri.path());

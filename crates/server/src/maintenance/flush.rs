@@ -26,7 +26,8 @@ const DATABASE_PER_FLUSH: u64 = 32;
 /// # Errors
 /// Fails if the backend does; the member must then stop.
 pub(crate) async fn run(member: &MemberState, mut running: oneshot::Receiver<()>) -> backend::Result<()> {
-    let (mut before, mut rewriter) = (0, Rewriter::default());
+    let mut before = 0;
+    let mut rewriter = Rewriter::default();
     while member.host.timeout(INTERVAL, &mut running).await.is_none() {
         rewriter.step(member)?;
         let backend = member.backend.get();

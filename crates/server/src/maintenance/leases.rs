@@ -72,7 +72,8 @@ impl LeaseExpirer {
 
     /// Follows the leadership until the log stops.
     pub(crate) async fn follow(self: Arc<Self>) {
-        let (mut leadership, mut applied) = (self.node.leadership(), self.node.applied());
+        let mut leadership = self.node.leadership();
+        let mut applied = self.node.applied();
         loop {
             let is_leader = leadership.borrow_and_update().is_leader;
             let is_new = self.step().is_none() && is_leader;
@@ -114,7 +115,8 @@ impl LeaderTerm {
     /// It starts only once in a term: if it loses its quorum for a while and is still the leader afterwards,
     /// the leases resume with the remaining TTLs from before.
     fn step(&mut self, member: &MemberState, leadership: Leadership, now: Duration) -> Option<u64> {
-        let (lessor, term) = (&member.lessor, leadership.term);
+        let lessor = &member.lessor;
+        let term = leadership.term;
         if self.term != term {
             // Another leader may have renewed leases that are expired by this member's clock.
             lessor.demote();
@@ -144,10 +146,12 @@ impl LeaderTerm {
 
 /// Proposes the revocation of expired leases and the due checkpoints, until the member stops.
 pub(crate) async fn expire(expirer: Arc<LeaseExpirer>) {
-    let (member, mut leadership) = (&expirer.member, expirer.node.leadership());
+    let member = &expirer.member;
+    let mut leadership = expirer.node.leadership();
     let mut alarms = member.signals.alarms();
     loop {
-        let (now, leads) = (member.lease_clock.now(), leadership.borrow_and_update().is_leader);
+        let now = member.lease_clock.now();
+        let leads = leadership.borrow_and_update().is_leader;
         // Bind the proposals to the term: the next leader may have renewed a lease that expired by this
         // leader's clock.
         let Some(term) = expirer.step() else {
@@ -239,7 +243,8 @@ pub(crate) async fn renew(
     timeout: Duration,
 ) -> Result<LeaseKeepAliveResponse, Failure> {
     let header = Some(member.header_now());
-    let (mut applied, mut checkpointing) = (node.applied(), member.checkpointing.subscribe());
+    let mut applied = node.applied();
+    let mut checkpointing = member.checkpointing.subscribe();
     let renewed = async {
         loop {
             if let [Some(ttl)] = renew_many(member, node, &[id]).await?[..] {
@@ -491,7 +496,8 @@ mod tests {
     #[tokio::test(flavor = "multi_thread")]
     async fn a_renewal_that_clears_a_checkpoint_is_counted() {
         let (_dir, server) = with_stale_checkpoint().await;
-        let (member, node) = (server.membership.member(), server.membership.node());
+        let member = server.membership.member();
+        let node = server.membership.node();
         assert_eq!(renew(member, node, LEASE.get(), Duration::from_secs(5)).await.unwrap().ttl, 1000);
         assert_eq!(member.counters.leases_renewed.get(), 1);
         server.shutdown().await.unwrap();
@@ -503,7 +509,8 @@ mod tests {
     async fn a_renewal_waits_for_a_checkpoint_in_flight_and_clears_it() {
         let dir = tempfile::tempdir().unwrap();
         let server = Server::start(Config::on_free_ports(dir.path())).await.unwrap();
-        let (member, node) = (server.membership.member(), server.membership.node());
+        let member = server.membership.member();
+        let node = server.membership.node();
         let grant = LeaseGrantRequest { ttl: 1000, id: LEASE.get() };
         server.proposals.propose(Command::lease_grant(&grant)).await.unwrap();
         let other = LeaseGrantRequest { ttl: 500, id: LEASE.get() + 1 };
@@ -533,7 +540,8 @@ mod tests {
     #[tokio::test(flavor = "multi_thread")]
     async fn a_renewal_that_stands_still_holds_up_neither_expiry_nor_other_renewals() {
         let (_dir, server) = with_stale_checkpoint().await;
-        let (member, node) = (server.membership.member(), server.membership.node());
+        let member = server.membership.member();
+        let node = server.membership.node();
         let mut stalled = Box::pin(renew(member, node, LEASE.get(), at(600)));
         drop(futures_util::poll!(&mut stalled));
         let short = LeaseGrantRequest { ttl: 1, id: LEASE.get() + 1 };
@@ -615,7 +623,8 @@ mod tests {
 
     #[tokio::test]
     async fn the_expiry_of_a_follower_sets_no_timer() {
-        let (dir, (_go_on, told)) = (tempfile::tempdir().unwrap(), std::sync::mpsc::channel());
+        let dir = tempfile::tempdir().unwrap();
+        let (_go_on, told) = std::sync::mpsc::channel();
         // Without initial members, it waits to be added to a cluster.
         let node = Node::open(raftlog::Config::new(1, 2, dir.path()), Behind(told)).await.unwrap();
         let member = testing::parts(1, &Arc::default()).member;
@@ -639,7 +648,8 @@ mod tests {
     async fn a_renewal_waiting_for_a_revocation_times_out_under_load() {
         let dir = tempfile::tempdir().unwrap();
         let server = Server::start(Config::on_free_ports(dir.path())).await.unwrap();
-        let (member, node) = (server.membership.member(), server.membership.node());
+        let member = server.membership.member();
+        let node = server.membership.node();
         let grant = LeaseGrantRequest { ttl: 1000, id: LEASE.get() };
         server.proposals.propose(Command::lease_grant(&grant)).await.unwrap();
         assert_eq!(member.lessor.expired(member.lease_clock.now() + at(2000), 10), [LEASE]);

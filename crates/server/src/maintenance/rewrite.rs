@@ -20,7 +20,8 @@ const DEAD_BYTES_MIN: u64 = 4 << 20;
 /// Fails if the backend does.
 pub(crate) fn tables(member: &MemberState, _rewriting: OwnedMutexGuard<()>) -> backend::Result<bool> {
     let backend = member.backend.get();
-    let (size, live) = (backend.size()?, member.reader.live_bytes());
+    let size = backend.size()?;
+    let live = member.reader.live_bytes();
     if !member.disk.decide_for(size, live).can_rewrite {
         return Ok(false);
     }
@@ -47,7 +48,8 @@ impl Rewriter {
     /// Pauses or resumes RocksDB's own compactions, and rewrites the tables if that is due.
     pub(super) fn step(&mut self, member: &MemberState) -> backend::Result<()> {
         let backend = member.backend.get();
-        let (size, live) = (backend.size()?, member.reader.live_bytes());
+        let size = backend.size()?;
+        let live = member.reader.live_bytes();
         let decision = member.disk.decide_for(size, live);
         backend.pause_compactions(decision.pauses_compactions)?;
         let compacted = Some(member.compactions.last_finished());

@@ -76,8 +76,10 @@ impl Space {
 
     /// Runs until the member stops. `disarms` is whether alarms are disarmed automatically.
     pub(crate) async fn watch(mut self, disarms: bool) {
-        let (mut warning, mut applied) = (Warning::default(), self.node.applied());
-        let (clock, mut alarms) = (self.member.clock, self.member.signals.alarms());
+        let mut warning = Warning::default();
+        let mut applied = self.node.applied();
+        let clock = self.member.clock;
+        let mut alarms = self.member.signals.alarms();
         let mut due = clock.now() + INTERVAL;
         loop {
             let is_due = clock.now() >= due;
@@ -160,7 +162,8 @@ impl Space {
 
     /// The result is `None` if the backend fails or the runtime shuts down.
     async fn measure(&self) -> Option<DiskCheck> {
-        let (member, id) = (Arc::clone(&self.member), self.member.member_id.get());
+        let member = Arc::clone(&self.member);
+        let id = self.member.member_id.get();
         let facts = Facts {
             live: member.reader.live_bytes(),
             log: self.node.log_bytes(),
@@ -186,7 +189,8 @@ impl Space {
     }
 
     fn peers(&self) -> Vec<Peer> {
-        let (own, voters) = (self.member.member_id.get(), self.node.voters());
+        let own = self.member.member_id.get();
+        let voters = self.node.voters();
         let ids = self.member.members.list().into_iter().map(|member| member.id).filter(|id| *id != own);
         ids.map(|id| Peer { id, is_voter: voters.contains(&id), level: self.levels.get(&id).copied() })
             .collect()

@@ -93,7 +93,8 @@ pub(crate) fn history(
     if let Some(requests) = reader.small_changes(from, revisions, bytes, bytes)? {
         return Ok(requests);
     }
-    let (mut changes, mut next) = (Vec::new(), Some(mvcc::Revision::new(from, 0)));
+    let mut changes = Vec::new();
+    let mut next = Some(mvcc::Revision::new(from, 0));
     while let Some(first) = next {
         let part;
         (part, next) = reader.part_of_request(first, bytes)?;
@@ -105,7 +106,8 @@ pub(crate) fn history(
 
 /// Compacts until the member stops.
 pub(crate) async fn run(member: Arc<MemberState>, node: Node, quota_bytes: Option<u64>) {
-    let (mut spans, mut applied) = (HistorySpans::new(quota_bytes), node.applied());
+    let mut spans = HistorySpans::new(quota_bytes);
+    let mut applied = node.applied();
     let (key, range_end) = v2::keys();
     loop {
         // The first v2 write creates a key that is never deleted. A new leader applies an entry, too.
@@ -129,7 +131,8 @@ async fn compact_if_due(member: &Arc<MemberState>, spans: &mut HistorySpans) -> 
     // Later revisions are left to the next call, because writes may never pause.
     let current = member.reader.revision();
     while spans.last < current {
-        let (reader, mut advanced) = (member.reader.clone(), *spans);
+        let reader = member.reader.clone();
+        let mut advanced = *spans;
         let reading = member.host.blocking(move || (advanced.read(&reader), advanced));
         let Ok((read, advanced)) = reading.await else { return Ok(()) };
         *spans = advanced;

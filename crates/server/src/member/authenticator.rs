@@ -161,7 +161,8 @@ mod tests {
     #[tokio::test]
     async fn a_login_passes_the_logins_of_another_connection() {
         for (threads, arrival) in [1, 2, 8].into_iter().flat_map(|threads| [(threads, 15), (threads, 29)]) {
-            let (authenticator, begun) = (authenticator(threads), &RefCell::new(Vec::new()));
+            let authenticator = authenticator(threads);
+            let begun = &RefCell::new(Vec::new());
             let login = |number| {
                 let connection = if number == arrival { MODEST } else { GREEDY };
                 authenticator.in_turn(connection, async move {

@@ -164,7 +164,8 @@ impl Worker {
     }
 
     fn chunk(&self, compaction: &Compaction) -> mvcc::Result<bool> {
-        let (began, deleted) = (self.clock.now(), compaction.deleted());
+        let began = self.clock.now();
+        let deleted = compaction.deleted();
         let more = compaction.run_chunk(self.batch_limit);
         self.times.chunks.add(self.clock.now().saturating_sub(began));
         self.times.deleted.add(compaction.deleted() - deleted);

@@ -130,7 +130,8 @@ impl Disk {
     /// # Errors
     /// Fails if the backend does.
     pub(crate) fn check(&self, backend: &dyn Backend, facts: Facts) -> backend::Result<DiskCheck> {
-        let (ended, state) = (self.ended.load(Ordering::Acquire), backend.size()?);
+        let ended = self.ended.load(Ordering::Acquire);
+        let state = backend.size()?;
         let mut check = self.measure(Facts { state, unfinished: 0, ..facts });
         if check.decision.missing > 0 || check.decision.log_max.is_some() {
             // This lists all files, which is not worth it while there is room.
@@ -156,13 +157,15 @@ impl Disk {
         let last = self.last();
         facts.reserve_max = last.facts.reserve_max;
         facts.received = raftlog::received_snapshot_bytes(&self.data_dir.join("member"));
-        (facts.free, facts.free_for_log) = (free(&self.data_dir), self.wal_dir.as_deref().map(free));
+        facts.free = free(&self.data_dir);
+        facts.free_for_log = self.wal_dir.as_deref().map(free);
         DiskCheck { decision: policy::decide(&facts, &last.decision), facts, ended: 0 }
     }
 
     /// Stores a check as the most recent check.
     pub(crate) fn record(&self, check: &DiskCheck) {
-        let (was_scarce, free) = (self.is_scarce(), check.free());
+        let was_scarce = self.is_scarce();
+        let free = check.free();
         self.last.send_replace(Arc::new(check.clone()));
         if self.is_scarce() && !was_scarce {
             tracing::warn!(free, "disk is nearly full; delete keys and compact, or free disk space");

@@ -114,7 +114,8 @@ impl MemberState {
         if !is_new && keys.abs_diff(last.keys) < STEP_BYTES && was_full == (keys > keys_max) {
             return;
         }
-        (last.keys, last.division) = (keys, last.budget.divide(keys));
+        last.keys = keys;
+        last.division = last.budget.divide(keys);
         self.reader.limit_cold_values(self.host.limit("cold value bytes", last.budget.cold_values()));
         self.reader.limit_caches(last.division.value_cache, last.division.old_indexes);
         self.watches.limit_unsent(last.budget.watch_outboxes());

@@ -62,7 +62,8 @@ impl Parts {
             budget.value_cache = Some(host.limit("value cache bytes", 1 << 20) * 256);
             budget.apply = host.limit("apply batch bytes", budget.apply / 32) * 32;
         }
-        (options.key_bytes_max, options.batch_bytes_max) = (budget.loaded_keys_max(), budget.apply);
+        options.key_bytes_max = budget.loaded_keys_max();
+        options.batch_bytes_max = budget.apply;
         let machine = StateMachine::open(Arc::clone(&backend), options)
             .map_err(|fatal| memory::explain(&fatal, &budget).map_or_else(|| fatal.into(), Error::config))?;
         let clock = Clock::start(host);
@@ -263,10 +264,13 @@ mod tests {
     /// A member repeatedly installs snapshots of one that is ahead, and then applies the entries that follow.
     fn installs(open: impl Fn(&str) -> Arc<dyn Backend>, dir: &std::path::Path) {
         let entries: Vec<Entry> = (0..120).map(entry_of_many_kinds).collect();
-        let (ahead, behind) = (parts_on(open("ahead")), parts_on(open("behind")));
+        let ahead = parts_on(open("ahead"));
+        let behind = parts_on(open("behind"));
         let member = [Arc::clone(&ahead.member), Arc::clone(&behind.member)];
-        let (mut ahead, mut behind) = (applier(ahead), applier(behind));
-        let (mut to, mut reached) = (0, 0);
+        let mut ahead = applier(ahead);
+        let mut behind = applier(behind);
+        let mut to = 0;
+        let mut reached = 0;
         for (round, step) in [30, 1, 20, 33].into_iter().enumerate() {
             ahead.apply(&entries[to..to + step]).unwrap();
             to += step;
@@ -320,7 +324,8 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let [ahead, behind] = [(); 2].map(|()| parts(&Arc::new(MemBackend::new())));
         let member = Arc::clone(&behind.member);
-        let (mut ahead, mut behind) = (applier(ahead), applier(behind));
+        let mut ahead = applier(ahead);
+        let mut behind = applier(behind);
         ahead.apply(&[entry(0), entry(1)]).unwrap();
         let snapshot = dir.path().join("snapshot");
         fs::create_dir(&snapshot).unwrap();

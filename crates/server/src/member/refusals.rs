@@ -57,7 +57,8 @@ impl RefusalKind {
         self.count.add(1);
         let mut window = self.window.lock();
         if now >= window.end {
-            (window.end, window.lines) = (now + WINDOW, 0);
+            window.end = now + WINDOW;
+            window.lines = 0;
         }
         if window.lines == LINES_MAX {
             window.unlogged += 1;
@@ -105,7 +106,8 @@ impl Refusals {
     ) {
         if let Some(unlogged) = kind.add(self.clock.now()) {
             let (client, request) = details();
-            let (user, address) = (client.user().escape_debug(), client.address.map(tracing::field::display));
+            let user = client.user().escape_debug();
+            let address = client.address.map(tracing::field::display);
             // An error may repeat an argument of any length.
             let error: String = error.chars().take(4 * NAME_CHARS_MAX).collect();
             tracing::warn!(%user, address, method, request, error, unlogged, "{message}");
@@ -116,7 +118,8 @@ impl Refusals {
     pub(crate) fn no_space(&self, client: impl FnOnce() -> ClientName) {
         if let Some(unlogged) = self.store.add(self.clock.now()) {
             let client = client();
-            let (user, address) = (client.user().escape_debug(), client.address.map(tracing::field::display));
+            let user = client.user().escape_debug();
+            let address = client.address.map(tracing::field::display);
             tracing::warn!(%user, address, unlogged, "write refused because the store is full");
         }
     }
@@ -130,8 +133,10 @@ impl Refusals {
         };
         if let Some(unlogged) = kind.add(self.clock.now()) {
             let client = client();
-            let (user, address) = (client.user().escape_debug(), client.address.map(tracing::field::display));
-            let (prefix, limit) = (excess.prefix.escape_ascii(), excess.limit);
+            let user = client.user().escape_debug();
+            let address = client.address.map(tracing::field::display);
+            let prefix = excess.prefix.escape_ascii();
+            let limit = excess.limit;
             tracing::warn!(%prefix, resource, limit, %user, address, unlogged, "write refused by the quota of a prefix");
         }
     }

@@ -60,7 +60,8 @@ impl Proposals {
     /// applied here. So requests in flight get an error that tells that they may have been committed.
     pub(crate) fn installed(self: &Arc<Self>) {
         let mut waiting = self.waiting.lock();
-        let (first_id, end_id) = (waiting.waiters.base, waiting.sent_id);
+        let first_id = waiting.waiters.base;
+        let end_id = waiting.sent_id;
         self.failures.add(waiting.waiters.fail(first_id, end_id, status::TIMEOUT_DUE_TO_LEADER_FAIL));
         // Entries not contained in the snapshot are still applied later, but then no longer counted.
         waiting.in_flight = 0;
@@ -81,7 +82,8 @@ impl Proposals {
     pub(super) fn expire_at(&self, now: Duration) {
         let has_leader = self.has_leader();
         let mut waiting = self.waiting.lock();
-        let (expired, led_id) = (waiting.expire(now), waiting.led_id);
+        let expired = waiting.expire(now);
+        let led_id = waiting.led_id;
         drop(waiting);
         self.failures.add(expired.len() as u64);
         for (id, waiter) in expired {

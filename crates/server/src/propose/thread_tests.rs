@@ -87,7 +87,8 @@ fn racing_requests_are_proposed_once_and_get_their_own_response() {
     testing::races::check(|| {
         let (proposals, mut entries) = connected();
         let errors = start_callers(&proposals);
-        let (expected, mut proposed): (Vec<_>, Vec<_>) = ((0..CALLERS * REQUESTS).collect(), Vec::new());
+        let expected: Vec<_> = (0..CALLERS * REQUESTS).collect();
+        let mut proposed: Vec<_> = Vec::new();
         while proposed.len() < expected.len() {
             let requests = requests(&mut testing::races::block_on(entries.recv()).unwrap());
             assert!(entries.len() < IN_FLIGHT, "too many entries are in flight");
@@ -110,7 +111,8 @@ fn racing_requests_are_proposed_once_and_get_their_own_response() {
 /// Runs `disturb` while the log applies every second entry and fails the others. Returns the callers' errors.
 fn race_with(disturb: fn(&Arc<Proposals>)) -> (Arc<Proposals>, Vec<Status>) {
     let (proposals, mut entries) = connected();
-    let (errors, applier) = (start_callers(&proposals), Arc::clone(&proposals));
+    let errors = start_callers(&proposals);
+    let applier = Arc::clone(&proposals);
     let (end, mut ended) = oneshot::channel::<()>();
     let log = testing::races::spawn(move || {
         let mut proposed = std::collections::BTreeSet::new();

@@ -90,8 +90,8 @@ impl Waiting {
         if (command.own.is_some() && !command.is_alone()) || self.may_gather(command) {
             self.gather(command, waiter);
         } else {
-            let (connection, bytes) =
-                (ConnectionId::new(command.connection), command.request_len(self.next_id));
+            let connection = ConnectionId::new(command.connection);
+            let bytes = command.request_len(self.next_id);
             self.queued.push(connection, bytes, (command.clone(), waiter));
         }
     }
@@ -222,7 +222,8 @@ impl Entry {
         mut awaited_until: impl FnMut(u64) -> Option<Duration>,
     ) -> Option<Duration> {
         let (requests, rest) = self.bytes.split_at(self.requests_len);
-        let (mut latest, mut offset) = (None, 0);
+        let mut latest = None;
+        let mut offset = 0;
         // A copy is made only once a request is left out.
         let mut kept: Option<Vec<u8>> = None;
         for (id, request) in command::requests(requests) {

@@ -81,7 +81,8 @@ fn text(value: impl Display) -> Bytes {
 
 /// The caller at the current time.
 fn author(log: &AuditLog, caller: &Caller) -> Author {
-    let (mut author, mut certificate) = (log.now(), &caller.origin.certificate);
+    let mut author = log.now();
+    let mut certificate = &caller.origin.certificate;
     author.via = Bytes::from_static(match &caller.origin.via {
         None => b"grpc",
         Some(Via::Json) => b"json",
@@ -236,7 +237,8 @@ impl GrpcServer {
             // This waits for a token that another member has just issued.
             drop(Box::pin(self.identity(caller)).await);
         }
-        let ((log, author), request) = (self.audited_call(caller, method, request)?, request.clone());
+        let (log, author) = self.audited_call(caller, method, request)?;
+        let request = request.clone();
         Some(Box::new(AuditedCall { log, author, method, request, result: None, is_cancelled: false }))
     }
 
@@ -266,7 +268,8 @@ impl GrpcServer {
         if self.member.audit.get().is_some_and(|log| log.records_read(key, range_end))
             && let Some((log, author)) = self.audited(caller)
         {
-            let (operation, read) = (method.names().1, AuditRecord::new(AuditEvent::Read, &author));
+            let operation = method.names().1;
+            let read = AuditRecord::new(AuditEvent::Read, &author);
             log.record(&AuditRecord { operation, key, range_end, result: "ok", ..read });
         }
     }

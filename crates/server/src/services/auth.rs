@@ -102,7 +102,8 @@ async fn seen(
 pub(super) async fn auth_status(server: &GrpcServer, caller: &Caller, raw: &Bytes) -> Framed {
     decode::<pb::AuthStatusRequest>(raw)?;
     let (rules, header) = seen(server, caller, ReadScope::Rights, |_, _| Ok(())).await?;
-    let (enabled, auth_revision) = (rules.enabled(), rules.revision());
+    let enabled = rules.enabled();
+    let auth_revision = rules.revision();
     encode::frame(&pb::AuthStatusResponse { header, enabled, auth_revision })
 }
 

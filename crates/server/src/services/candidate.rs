@@ -193,7 +193,8 @@ impl Drop for Candidate {
         let (Some(own), Ok(runtime)) = (self.own.take(), tokio::runtime::Handle::try_current()) else {
             return;
         };
-        let (key, revision) = (std::mem::take(&mut self.key), self.revision);
+        let key = std::mem::take(&mut self.key);
+        let revision = self.revision;
         runtime.spawn(async move {
             let limit = own.server().limits.request_timeout;
             drop(tokio::time::timeout(limit, remove(&own, key, revision)).await);

@@ -17,7 +17,8 @@ pub(crate) struct CertificateLogin {
 
 impl CertificateLogin {
     pub(crate) fn new(config: &Config) -> Self {
-        let (over_json, by_uri) = (config.json_cert_auth, config.client_cert_user_by_uri);
+        let over_json = config.json_cert_auth;
+        let by_uri = config.client_cert_user_by_uri;
         if (over_json || by_uri) && !config.client_tls.settings.client_cert_auth {
             tracing::warn!(
                 "--json-cert-auth and --client-cert-user have no effect without --client-cert-auth"

@@ -120,7 +120,8 @@ impl KeyRanges {
             && to >= start
         {
             self.0.remove(&from);
-            (start, end) = (start.min(from), end.max(to));
+            start = start.min(from);
+            end = end.max(to);
         }
         self.0.insert(start, end);
     }

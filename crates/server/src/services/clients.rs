@@ -56,7 +56,8 @@ impl<'a, 'm> CountedCall<'a, 'm> {
 
     /// Decodes the request again, which only the calls in the sample pay for.
     fn operation(&self) -> Operation {
-        let (method, request) = (Method::from_path(self.path), self.messages.request());
+        let method = Method::from_path(self.path);
+        let request = self.messages.request();
         let (key, range_end, is_write) = method
             .and_then(|method| accessed(method, request))
             .unwrap_or_else(|| (Bytes::new(), Bytes::new(), method.is_some_and(Method::is_write)));

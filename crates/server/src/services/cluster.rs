@@ -89,7 +89,8 @@ async fn change(
     request: &Request,
     ask: impl Future<Output = Result<Response, Failure>>,
 ) -> Result<Changed, Failure> {
-    let (timeout, held_before) = (server.limits.request_timeout, effect(server, request).is_some());
+    let timeout = server.limits.request_timeout;
+    let held_before = effect(server, request).is_some();
     let applied = async {
         let Response::MembersChanged(changed) = ask.await? else { return Err(peer_client::mismatched()) };
         let applied = tokio::time::timeout(timeout, server.node.wait_applied(changed.index)).await;
@@ -112,7 +113,8 @@ async fn change(
 
 /// The result of `request`, if the membership that this member knows to be committed fulfils it.
 fn effect(server: &GrpcServer, request: &Request) -> Option<Changed> {
-    let (mut added, mut members) = (None, server.member.members.list());
+    let mut added = None;
+    let mut members = server.member.members.list();
     let holds = match request {
         Request::MemberAdd(new) => {
             let urls = membership::peer_urls(&new.peer_ur_ls).ok()?;

@@ -50,7 +50,9 @@ async fn win(
     known: Option<Bytes>,
 ) -> Result<(), Failure> {
     if known.is_some_and(|value| value != request.value) {
-        let (key, revision, lease) = (candidate.key.clone(), candidate.revision, candidate.lease);
+        let key = candidate.key.clone();
+        let revision = candidate.revision;
+        let lease = candidate.lease;
         say(own, key, revision, lease, request.value.clone()).await?;
     }
     // During the wait the candidate's lease may have expired, and another candidate may lead. etcd would
@@ -113,7 +115,8 @@ pub(super) async fn observe(
     let raw = messages.only().await?;
     let request: LeaderRequest = decode(&raw)?;
     let own = LoopbackClient::new(server, caller);
-    let (server, caller) = (Arc::clone(server), caller.clone());
+    let server = Arc::clone(server);
+    let caller = caller.clone();
     Ok(Box::new(FutureFrames::new(|listener| async move {
         let observer = Observer { own, name: request.name, listener };
         let followed = tokio::select! {
@@ -171,7 +174,8 @@ impl Observer {
 
     /// Sends the values that a leader proclaims, until its key is deleted.
     async fn follow_one(&self, header: Option<ResponseHeader>, kv: KeyValue) -> Result<(), Failure> {
-        let (key, revision) = (kv.key.clone(), header.as_ref().map_or(0, |header| header.revision));
+        let key = kv.key.clone();
+        let revision = header.as_ref().map_or(0, |header| header.revision);
         self.tell(header, kv).await;
         let mut events = self.own.watch(key, Bytes::new(), revision + 1).await;
         loop {

@@ -82,9 +82,11 @@ pub(super) async fn answer_range(
         return server.admission.compute(caller.connection, count).await?.map(GrpcResponse::One);
     }
     let many = walks || has_many_keys(&server.member.reader, &options);
-    let (past, guess) = (options.revision > 0, server.admission.guess());
+    let past = options.revision > 0;
+    let guess = server.admission.guess();
     let mut bytes = if many {
-        let (reader, options) = (server.member.reader.clone(), options.clone());
+        let reader = server.member.reader.clone();
+        let options = options.clone();
         server.admission.compute(caller.connection, move || weigh(&reader, &options, guess)).await?
     } else {
         weigh(&server.member.reader, &options, guess)
@@ -94,7 +96,8 @@ pub(super) async fn answer_range(
     }
     let may_be_large = bytes > LIST_BYTES || walks && is_unlimited(&options) && bytes >= guess;
     if in_parts && may_be_large && list::is_possible(&options) {
-        let (server, caller) = (Arc::clone(server), caller.clone());
+        let server = Arc::clone(server);
+        let caller = caller.clone();
         let request = list::ListRequest { server, caller, options, right, raw };
         // The box keeps the future of small reads small.
         return Box::pin(request.begin()).await.map(GrpcResponse::Many);
@@ -105,7 +108,9 @@ pub(super) async fn answer_range(
         // A page takes milliseconds. On the threads of the connections, many pages would delay all other calls.
         let is_page = bytes >= SMALL_BYTES && !options.range_end.is_empty();
         let (framed, share) = if many || is_page || bytes > LARGE_BYTES {
-            let (member, options, right) = (Arc::clone(&server.member), options.clone(), right.clone());
+            let member = Arc::clone(&server.member);
+            let options = options.clone();
+            let right = right.clone();
             let work = move || (read(&member, &options, &right), share);
             server.admission.run(caller.connection, effort(bytes, many), work).await?
         } else {
@@ -177,7 +182,8 @@ async fn reserve(
     caller: &Caller,
     request: &Arc<TxnRequest>,
 ) -> Result<(Share, usize), Failure> {
-    let (reader, guess) = (server.member.reader.clone(), server.admission.guess());
+    let reader = server.member.reader.clone();
+    let guess = server.admission.guess();
     let admit = |bytes| memory::admit_response(server, bytes, |reader| memory::txn_is_exact(reader, request));
     if !walks_far(&reader, request, &mut 0) {
         let bytes = weigh_txn(&reader, request, guess);
@@ -291,11 +297,13 @@ pub(super) async fn answer_delete(
         None => ((Method::DeleteRange, &raw), Command::delete_range(raw.clone())),
     };
     let command = server.authorize_write(caller, command, ask).await?;
-    let (mut share, mut began) = (Share::default(), None);
+    let mut share = Share::default();
+    let mut began = None;
     if request.prev_kv {
         began = in_parts.then(|| server.member.clock.now());
         server.audit_read(caller, Method::DeleteRange, &request.key, &request.range_end);
-        let (reader, deleted) = (server.member.reader.clone(), deleted(request));
+        let reader = server.member.reader.clone();
+        let deleted = deleted(request);
         let bytes = if has_many_keys(&reader, &deleted) {
             server.admission.compute(caller.connection, move || weigh(&reader, &deleted, 0)).await?
         } else {

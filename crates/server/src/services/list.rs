@@ -66,11 +66,13 @@ impl ListRequest {
         let RangeOptions { key, range_end, limit, .. } = &self.options;
         let keys = self.server.member.reader.count(key, range_end);
         let keys = usize::try_from(if *limit > 0 { keys.min(*limit) } else { keys }).unwrap_or(0);
-        let (mut estimate, this) = (BUFFER_BYTES + keys * KEY_BYTES, Arc::new(self));
+        let mut estimate = BUFFER_BYTES + keys * KEY_BYTES;
+        let this = Arc::new(self);
         loop {
             let (thread, share) = this.server.admission.reserve_list(this.caller.connection, estimate).await;
             let turn = this.server.admission.turn(this.caller.connection).await;
-            let (reading, (reply, attempt)) = (Arc::clone(&this), oneshot::channel());
+            let reading = Arc::clone(&this);
+            let (reply, attempt) = oneshot::channel();
             this.server.member.host.blocking(move || {
                 let _thread = thread;
                 reading.read(share, turn, reply);
@@ -84,9 +86,11 @@ impl ListRequest {
 
     /// Finds the keys, replies, and then reads the values.
     fn read(&self, share: Share, turn: PoolPermit, reply: Reply) {
-        let (member, mut reply) = (&self.server.member, Some(reply));
+        let member = &self.server.member;
+        let mut reply = Some(reply);
         let mut reply = |attempt| drop(reply.take().map(|reply| reply.send(attempt)));
-        let (began, reserved) = (member.clock.now(), share.bytes());
+        let began = member.clock.now();
+        let reserved = share.bytes();
         let listed = member.reader.with_list(&self.options, |list, revision| {
             let needed = memory(list);
             if !share.allows(needed) {

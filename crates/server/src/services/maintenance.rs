@@ -28,7 +28,8 @@ pub(super) async fn status(server: &GrpcServer, _: &Caller, raw: &Bytes) -> Fram
     decode::<StatusRequest>(raw)?;
     let member = &server.member;
     // The applied index is read first, so that it is not greater than the committed index.
-    let (applied, raft) = (member.applied.index(), server.node.status());
+    let applied = member.applied.index();
+    let raft = server.node.status();
     let size = server.member.backend.get().size()?;
     let live = member.reader.live_bytes();
     let signed = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);

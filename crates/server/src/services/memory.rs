@@ -41,7 +41,8 @@ pub(super) fn admit_response(
     if bytes <= bytes_max || !is_exact(&server.member.reader) {
         return Ok(());
     }
-    let (needed, left) = (bytes >> 20, bytes_max >> 20);
+    let needed = bytes >> 20;
+    let left = bytes_max >> 20;
     let text = format!(
         "etcd-rs: the response needs {needed}MiB of memory, but the member's limit leaves {left}MiB; ask for fewer keys at a time"
     );

@@ -72,7 +72,8 @@ impl PeerHandler {
 
 impl raftlog::RequestHandler for PeerHandler {
     fn answer(&self, _from: u64, request: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
-        let (source, server) = (self.source(), self.server.get().cloned().unwrap_or_default());
+        let source = self.source();
+        let server = self.server.get().cloned().unwrap_or_default();
         async move {
             let Some(HandlerSource { member, membership: Some(membership) }) = source else {
                 return Err(NOT_RUNNING.to_owned());

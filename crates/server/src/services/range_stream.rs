@@ -30,8 +30,10 @@ pub(super) async fn open(server: &Arc<GrpcServer>, caller: &Caller, messages: &m
 async fn begin(server: &Arc<GrpcServer>, caller: &Caller, raw: Bytes) -> Opened {
     let request: RangeRequest = decode(&raw)?;
     check::range_stream(&request)?;
-    let (member, admission) = (Arc::clone(&server.member), Arc::clone(&server.admission));
-    let (connection, chunk_bytes) = (caller.connection, server.limits.request_bytes);
+    let member = Arc::clone(&server.member);
+    let admission = Arc::clone(&server.admission);
+    let connection = caller.connection;
+    let chunk_bytes = server.limits.request_bytes;
     if request.sort_target() != SortTarget::Key && !request.count_only {
         let mut range = SortedResponse::new(kv::range(server, caller, raw).await?);
         return Ok(Box::new(pieces::spawn(&admission, connection, |client| async move {
@@ -94,7 +96,8 @@ fn read(
     let mvcc::Chunk { revision, kvs, more, count, last } = chunks.next_chunk()?;
     let header = encode::Range { header: last.then(|| member.header(revision)), ..Default::default() };
     let tail = encode::Range { more, count, ..Default::default() }.encode_to_vec();
-    let (mut head, lengths) = (Vec::new(), || kvs.iter().map(Bytes::len));
+    let mut head = Vec::new();
+    let lengths = || kvs.iter().map(Bytes::len);
     let length = header.encoded_len() + pairs::field_len(encode::KVS, lengths()) + tail.len();
     pairs::begin_field(encode::STREAMED_RANGE, length, &mut head);
     head.extend(header.encode_to_vec());
@@ -162,8 +165,8 @@ mod tests {
     async fn dropped_streams_stop_waiting_for_memory() {
         let member = parts(1, &Arc::default()).member;
         let chunks = member.reader.stream(RangeOptions::new("a", "b"), MIB).unwrap();
-        let (admission, connection) =
-            (Arc::new(Admission::new(member.host, 2 * MIB)), ConnectionId::default());
+        let admission = Arc::new(Admission::new(member.host, 2 * MIB));
+        let connection = ConnectionId::default();
         let taken = admission.reserve(connection, 2 * MIB).await;
         let waiting = Arc::clone(&admission);
         let range = (Bytes::from("a"), Bytes::from("b"));

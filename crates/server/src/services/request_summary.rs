@@ -31,7 +31,8 @@ pub(super) struct RequestSummary<'a> {
 impl<'a> RequestSummary<'a> {
     /// Describes an encoded request, as far as it is valid.
     pub(super) fn new(method: Method, request: &'a [u8]) -> Self {
-        let ((service, name), mut summary) = (method.names(), Self::default());
+        let (service, name) = method.names();
+        let mut summary = Self::default();
         let service = api::json::POOL.get_service_by_name(service);
         let method = service.and_then(|service| service.methods().find(|known| known.name() == name));
         if method.is_some_and(|method| summary.add_message(&method.input(), request).is_none()) {
@@ -42,10 +43,12 @@ impl<'a> RequestSummary<'a> {
 
     /// Returns `None` if something is left out. Each level adds text, which limits the depth.
     fn add_message(&mut self, message: &MessageDescriptor, mut rest: &'a [u8]) -> Option<()> {
-        let (mut key, mut range_end): (&[u8], &[u8]) = (b"", b"");
+        let mut key: &[u8] = b"";
+        let mut range_end: &[u8] = b"";
         while !rest.is_empty() && self.text.len() < TEXT_BYTES {
             let (tag, wire_type) = decode_key(&mut rest).ok()?;
-            let (field, number) = (message.get_field(tag), decode_varint(&mut rest).ok()?);
+            let field = message.get_field(tag);
+            let number = decode_varint(&mut rest).ok()?;
             let bytes = match wire_type {
                 WireType::Varint => None,
                 WireType::LengthDelimited => Some(rest.split_off(..usize::try_from(number).ok()?)?),
@@ -60,13 +63,15 @@ impl<'a> RequestSummary<'a> {
             self.add_field(&field, number, bytes)?;
         }
         if self.key.is_empty() {
-            (self.key, self.range_end) = (key, range_end);
+            self.key = key;
+            self.range_end = range_end;
         }
         rest.is_empty().then_some(())
     }
 
     fn add_field(&mut self, field: &FieldDescriptor, number: u64, bytes: Option<&'a [u8]>) -> Option<()> {
-        let (name, text) = (field.name(), &mut self.text);
+        let name = field.name();
+        let text = &mut self.text;
         let space = if text.is_empty() || text.ends_with('<') { "" } else { " " };
         match (field.kind(), bytes) {
             (Kind::Message(inner), Some(bytes)) => {

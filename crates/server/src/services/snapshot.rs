@@ -39,7 +39,8 @@ const READ_STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(super) async fn open(server: &GrpcServer, caller: &Caller, messages: &mut Messages<'_>) -> Opened {
     messages.only().await?;
-    let (member, turns) = (Arc::clone(&server.member), server.admission.snapshots.clone());
+    let member = Arc::clone(&server.member);
+    let turns = server.admission.snapshots.clone();
     Ok(Box::new(stream(member, turns, caller.connection, READ_STALL_TIMEOUT)))
 }
 

@@ -80,7 +80,10 @@ impl V2Client {
                         count_failed_login(server, request, &name);
                     }
                 }
-                None => (user, token) = (None, Some(credentials.clone())),
+                None => {
+                    user = None;
+                    token = Some(credentials.clone());
+                }
             }
         }
         let client = Self::new(server, Origin::of(&request.extensions), login, user, token);
@@ -164,8 +167,8 @@ impl V2Client {
 /// Deletes directories of the v2 API whose time to live has ended, and wakes waiters, until the member stops.
 pub(crate) async fn expire_directories(server: Arc<GrpcServer>) {
     let Some(service) = &server.v2 else { return };
-    let (mut stopping, member) =
-        (server.stopping.clone(), V2Client::root(&server, Origin::default(), Arc::default()));
+    let mut stopping = server.stopping.clone();
+    let member = V2Client::root(&server, Origin::default(), Arc::default());
     let expiring = async {
         loop {
             if let Err(refusal) = service.expire_directories(&member).await {
@@ -195,7 +198,8 @@ async fn verify(
 }
 
 fn count_failed_login(server: &GrpcServer, head: &Parts, name: &str) {
-    let (caller, failure) = (server.caller(head), status::AUTH_FAILED.into());
+    let caller = server.caller(head);
+    let failure = status::AUTH_FAILED.into();
     server.member.refusals.failed_login(name, caller.address);
     super::clients::count_message(server, &caller, api::Method::Authenticate, (b"", b""), Some(&failure));
 }
@@ -247,7 +251,8 @@ impl Keyspace for V2Client {
         let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
         let member = Self { share: Arc::default(), ..self.clone() };
         runtime.spawn(async move {
-            let (request, mut pauses) = (LeaseRevokeRequest { id: lease }, REVOKE_BACKOFF.into_iter());
+            let request = LeaseRevokeRequest { id: lease };
+            let mut pauses = REVOKE_BACKOFF.into_iter();
             while let Err(refusal) =
                 member.call::<_, LeaseRevokeResponse>(api::Method::LeaseRevoke.path(), request).await
             {
@@ -331,7 +336,8 @@ impl Member for V2Client {
     }
 
     async fn verify(&self, user: &str, hash: Option<&str>, password: &str) -> Result<bool, Refusal> {
-        let (member, connection) = (&self.server.member, self.origin().connection);
+        let member = &self.server.member;
+        let connection = self.origin().connection;
         let is_right = member.authenticator.verify(connection, user, hash.map(str::as_bytes), password).await;
         // A password that is wrong for the v3 API, too, is counted already.
         if matches!(is_right, Ok(false)) && (!member.users.enabled() || self.certificate_user().is_some()) {
@@ -348,7 +354,8 @@ impl Member for V2Client {
     }
 
     fn position(&self) -> Position {
-        let (member, raft) = (&self.server.member, self.server.node.status());
+        let member = &self.server.member;
+        let raft = self.server.node.status();
         let header = member.header(0);
         Position {
             cluster: header.cluster_id,

@@ -67,9 +67,11 @@ impl Standby {
     async fn first_difference(&self, source: &Source) -> Result<Option<String>, Failure> {
         let keys = if self.member.standby.is_active() { PACED_PAGE_KEYS } else { PAGE_KEYS };
         let limit = i64::try_from(self.member.host.limit("compared keys", keys)).unwrap_or(i64::MAX);
-        let (mut from, mut resume) = (Bytes::from_static(b"\0"), Instant::now());
+        let mut from = Bytes::from_static(b"\0");
+        let mut resume = Instant::now();
         loop {
-            let (reader, mut options) = (self.member.reader.clone(), RangeOptions::new(from.clone(), "\0"));
+            let reader = self.member.reader.clone();
+            let mut options = RangeOptions::new(from.clone(), "\0");
             options.limit = limit;
             let page = blocking(self.member.host, move || {
                 while options.limit > 1 && reader.weigh(&options) > PAGE_BYTES {
@@ -112,7 +114,8 @@ impl Standby {
             };
             if let Some(at) = (0..own.len().max(found.len())).find(|at| own.get(*at) != found.get(*at)) {
                 let changed = |kvs: &[KeyValue]| kvs.get(at).map_or(0, |kv| kv.mod_revision);
-                let (here, there) = (changed(&own), changed(&found));
+                let here = changed(&own);
+                let there = changed(&found);
                 return Ok(Some(format!(
                     "the keys differ at revision {revision}: the first such key is from revision {here} here, and \
                      from revision {there} at the source"

@@ -51,7 +51,8 @@ impl SourceDialer {
 
     /// Connects to the first of these members that responds. The failure has the code of the last one.
     pub(super) async fn connect_any(&self, urls: &[String]) -> Result<Source, Failure> {
-        let (mut last, mut causes) = (Failure::invalid(""), Vec::new());
+        let mut last = Failure::invalid("");
+        let mut causes = Vec::new();
         for url in urls {
             match self.connect(url).await {
                 Ok(source) => return Ok(source),

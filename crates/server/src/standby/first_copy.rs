@@ -53,8 +53,8 @@ pub(crate) async fn create(
         tag: handover::new_tag(host),
         ..StandbyRecord::default()
     };
-    let (founder, state) =
-        (Founder::new(identity, origin.clone(), life::random(host)), data_dir.state.clone());
+    let founder = Founder::new(identity, origin.clone(), life::random(host));
+    let state = data_dir.state.clone();
     tracing::info!("importing the snapshot of the source");
     let import = host.blocking(move || match given {
         Some(backend) => datadir::standby::fill(&*backend, file, &founder, &record),
@@ -78,7 +78,8 @@ async fn download(
         let mut pause = RETRY_INTERVAL;
         let attempt = async {
             let source = dialer.connect_any(urls).await?;
-            (pause, backoff) = (backoff, (2 * backoff).min(BACKOFF_MAX));
+            pause = backoff;
+            backoff = (2 * backoff).min(BACKOFF_MAX);
             snapshot_file::download(&source, host, &data_dir.member)
                 .await
                 .map(|snapshot| (source.cluster(), snapshot))

@@ -122,7 +122,8 @@ impl Standby {
             reached = self.reach(revision) => reached?,
             () = self.ends(record) => {}
         }
-        let (own, now) = (self.member.reader.revision(), self.record());
+        let own = self.member.reader.revision();
+        let now = self.record();
         let last_from_source = match now.generation - record.generation {
             0 => own,
             1 if now.phase() == Phase::Primary => now.final_revision,

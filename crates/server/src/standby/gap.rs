@@ -70,8 +70,10 @@ impl Standby {
 
     /// Saves the outdated keys of the state, which must have this revision, and tells the operator.
     async fn keep(&self, generation: u64, revision: i64, keys: OutdatedKeys) -> Result<(), Failure> {
-        let (member, id) = (Arc::clone(&self.member), self.member.member_id);
-        let (count, has_losses) = (keys.count(), keys.has_losses);
+        let member = Arc::clone(&self.member);
+        let id = self.member.member_id;
+        let count = keys.count();
+        let has_losses = keys.has_losses;
         let name = if has_losses { format!("revision-{revision}") } else { "overwritten".to_owned() };
         let path = member.data_dir.join(format!("standby-{:06x}-{name}.db", self.record().tag));
         let kept = format!(

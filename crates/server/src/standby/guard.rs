@@ -63,7 +63,8 @@ impl Standby {
     /// in contact with it until now.
     pub(super) async fn guard(&self, record: &StandbyRecord, mut is_known: bool) {
         let Some(old) = self.member.standby.old_source(record.generation) else { return };
-        let (mut responded, mut own_urls) = (Instant::now(), BTreeMap::<&String, Instant>::new());
+        let mut responded = Instant::now();
+        let mut own_urls = BTreeMap::<&String, Instant>::new();
         for url in old.urls.iter().cycle().take_while(|_| self.is_guarding(record)) {
             let was_own = own_urls.get(url).is_some_and(|found| found.elapsed() < OWN_URL_PAUSE);
             let watched = async {

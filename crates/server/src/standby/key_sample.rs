@@ -40,7 +40,8 @@ impl Standby {
 
 fn take(reader: &mvcc::Reader, revision: i64) -> Result<KeySample, mvcc::Error> {
     let read = |mut options: RangeOptions| {
-        (options.revision, options.limit) = (revision, SAMPLED_KEYS);
+        options.revision = revision;
+        options.limit = SAMPLED_KEYS;
         reader.range(&options)
     };
     let first = read(RangeOptions::new("\0", "\0"))?;
@@ -79,7 +80,8 @@ pub(super) async fn is_at(source: &Source, sample: &KeySample) -> Result<Option<
 /// Whether later writes have turned the sampled keys into the `current` ones. That needs an unchanged key. An older
 /// snapshot has such keys, too, so the key must be from the sampled revision, or nearly all keys must be left.
 fn descends(sample: &KeySample, current: &[Option<KeyValue>]) -> Option<bool> {
-    let (mut left, mut unchanged) = (0, None);
+    let mut left = 0;
+    let mut unchanged = None;
     for (then, now) in sample.kvs.iter().zip(current) {
         let Some(now) = now.as_ref().filter(|now| now.create_revision <= sample.revision) else { continue };
         let is_successor = now.mod_revision > sample.revision
@@ -104,7 +106,8 @@ mod tests {
         let kv = |create_revision, mod_revision, version| {
             Some(KeyValue { create_revision, mod_revision, version, ..KeyValue::default() })
         };
-        let (old, last) = (|| kv(2, 2, 1), || kv(3, 9, 4));
+        let old = || kv(2, 2, 1);
+        let last = || kv(3, 9, 4);
         let sample = KeySample { revision: 9, count: 2, kvs: old().into_iter().chain(last()).collect() };
         assert_eq!(descends(&sample, &[None, last()]), Some(true));
         assert_eq!(descends(&sample, &[old(), kv(3, 20, 5)]), Some(true));

@@ -40,7 +40,8 @@ const BACKOFF_FACTOR: u32 = 20;
 impl Standby {
     /// Does the leader's work in each term that this member leads, until the log stops.
     pub(super) async fn lead(&self, generation: u64) {
-        let (mut leadership, mut applied) = (self.node.leadership(), self.node.applied());
+        let mut leadership = self.node.leadership();
+        let mut applied = self.node.applied();
         while let Ok(term) = leadership.wait_for(|now| now.is_leader).await.map(|now| now.term) {
             let work = async {
                 // Once it has applied an entry of its own term, this member has all revisions that its predecessors
@@ -129,7 +130,8 @@ impl Standby {
             let command = Command::standby(member.generation, step).own("standby").in_term(term);
             self.member.proposals.propose(command)
         };
-        let (reader, cluster) = (self.member.reader.clone(), member.source.cluster());
+        let reader = self.member.reader.clone();
+        let cluster = member.source.cluster();
         let position = blocking(self.member.host, move || position(&reader, cluster)).await??;
         let (life, is_same) = self.life_of(&member.source, member.generation).await?;
         let mut notes =
@@ -246,7 +248,8 @@ impl Standby {
 
 /// Waits for records, and takes all that have arrived. Also returns the error that has ended the follower.
 async fn next_steps(follower: &mut Follower) -> (Vec<Step>, Option<changes::Error>) {
-    let (mut steps, mut revisions) = (Vec::new(), Vec::new());
+    let mut steps = Vec::new();
+    let mut revisions = Vec::new();
     let end_entry = |steps: &mut Vec<Step>, revisions: &mut Vec<u8>| {
         steps.extend((!revisions.is_empty()).then(|| Step::Revisions(std::mem::take(revisions).into())));
     };

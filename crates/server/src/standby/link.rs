@@ -125,7 +125,8 @@ impl Link {
 
     /// Runs rounds at one member until one fails, or finds a revision that this member has passed.
     async fn serve(&self, record: &StandbyRecord, reader: &mvcc::Reader, url: &str) -> Result<i64, Failure> {
-        let (generation, source) = (record.generation, self.dialer.connect(url).await?);
+        let generation = record.generation;
+        let source = self.dialer.connect(url).await?;
         let cluster_id = record.source.as_ref().map_or(0, |source| source.cluster_id);
         check_cluster(source.cluster(), cluster_id)?;
         self.refusal.send_replace(None);
@@ -135,7 +136,8 @@ impl Link {
         let request =
             RangeRequest { key: "\0".into(), keys_only: true, ..RangeRequest::default() }.encode_to_vec();
         loop {
-            let (number, own) = (self.begun.fetch_add(1, Ordering::SeqCst) + 1, reader.revision());
+            let number = self.begun.fetch_add(1, Ordering::SeqCst) + 1;
+            let own = reader.revision();
             let read = member.source.client().call_encoded(Method::Range.path(), request.clone().into());
             let response = within(self.patience, read).await;
             let response = match response.and_then(|response| self.check_fences().map(|()| response)) {
@@ -167,7 +169,8 @@ impl Link {
 
     /// Records a failure of the work with the source, and logs some of them.
     pub(super) fn report(&self, problem: String) {
-        let (now, mut health) = (self.clock.now(), self.health.lock());
+        let now = self.clock.now();
+        let mut health = self.health.lock();
         if health.warned.is_none_or(|warned| now >= warned + WARNING_INTERVAL) {
             health.warned = Some(now);
             tracing::warn!(error = problem, "a call to the source of the standby failed");
@@ -217,7 +220,8 @@ impl Link {
 
     /// Waits for a revision that the source of this generation has had since the call began.
     pub(super) async fn revision(&self, generation: u64) -> i64 {
-        let (next, mut rounds) = (self.begun.load(Ordering::SeqCst) + 1, self.round.subscribe());
+        let next = self.begun.load(Ordering::SeqCst) + 1;
+        let mut rounds = self.round.subscribe();
         self.wanted.notify_one();
         let found = rounds.wait_for(|round| round.number >= next && round.generation == generation);
         found.await.expect("the link has the sender").revision
@@ -229,12 +233,14 @@ impl Link {
         self.health.lock().measuring = Some(began);
         let result = work.await;
         let mut health = self.health.lock();
-        (health.lag, health.measuring) = (self.clock.now().saturating_sub(began), None);
+        health.lag = self.clock.now().saturating_sub(began);
+        health.measuring = None;
         result
     }
 
     /// The revision of the last round, and the lag.
     pub(super) fn lag(&self) -> (i64, Duration) {
+        // The tuple holds both locks at once, so the revision and the lag are from one moment.
         let (revision, health) = (self.round.borrow().revision, self.health.lock());
         let waited = health.measuring.map_or(Duration::ZERO, |began| self.clock.now().saturating_sub(began));
         (revision, health.lag.max(waited))

@@ -201,7 +201,8 @@ impl Standby {
         fence: Fence,
         regranted: &BTreeSet<i64>,
     ) -> Result<(), Failure> {
-        let (source, client) = (&member.source, member.source.client());
+        let source = &member.source;
+        let client = member.source.client();
         client.raise_alarm(MemberId::new(fence.id()), AlarmType::Corrupt).await?;
         tracing::info!(fence = format!("{:x}", fence.id()), "fenced the source");
         let drained = async {

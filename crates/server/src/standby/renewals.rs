@@ -29,7 +29,9 @@ impl Standby {
     pub(super) async fn leader_of(&self, source: &Source, urls: &[String]) -> Source {
         let mut others = FuturesUnordered::new();
         for url in urls {
-            let (dialer, url, cluster) = (self.link.dialer.clone(), url.clone(), source.cluster());
+            let dialer = self.link.dialer.clone();
+            let url = url.clone();
+            let cluster = source.cluster();
             let other = async move {
                 let other = dialer.connect(&url).await.ok()?;
                 (other.cluster() == cluster && leads(&other).await).then_some(other)
@@ -51,7 +53,8 @@ impl Standby {
 
     /// The leases of this cluster up to a TTL, by the power of two below their TTL.
     fn leases_by_ttl(&self, ttl_max: i64) -> BTreeMap<u64, Vec<LeaseId>> {
-        let (lessor, mut classes) = (&self.member.lessor, BTreeMap::<_, Vec<_>>::new());
+        let lessor = &self.member.lessor;
+        let mut classes = BTreeMap::<_, Vec<_>>::new();
         for id in lessor.leases() {
             if let Some(ttl) = lessor.granted_ttl(id).filter(|ttl| *ttl <= ttl_max) {
                 classes.entry(1 << ttl.max(1).ilog2()).or_default().push(id);
@@ -73,7 +76,8 @@ impl Standby {
     /// Renews all leases of this cluster once, the shortest first. Returns one that the source lacks.
     pub(super) async fn renew_all(&self, source: &Source) -> Result<Option<i64>, Failure> {
         let ids: Vec<_> = self.leases_by_ttl(i64::MAX).into_values().flatten().collect();
-        let (mut calls, mut lost) = (renew(source.clone(), &ids, RENEWED_MAX, self.request_timeout), None);
+        let mut calls = renew(source.clone(), &ids, RENEWED_MAX, self.request_timeout);
+        let mut lost = None;
         while let Some(renewed) = calls.next().await {
             // The renewal waits for a revocation, which the fence refuses.
             if renewed == Err(status::TIMEOUT.into()) {
@@ -98,8 +102,8 @@ async fn leads(source: &Source) -> bool {
 
 async fn keep(source: Source, ids: Vec<LeaseId>, interval: Duration) {
     loop {
-        let (next, mut calls) =
-            (tokio::time::sleep(interval), renew(source.clone(), &ids, 1, RENEWAL_TIMEOUT));
+        let next = tokio::time::sleep(interval);
+        let mut calls = renew(source.clone(), &ids, 1, RENEWAL_TIMEOUT);
         while calls.next().await.is_some() {}
         next.await;
     }

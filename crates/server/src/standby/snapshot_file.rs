@@ -122,7 +122,9 @@ pub(super) async fn download_without_keys(
     directory: &Path,
 ) -> Result<File, Failure> {
     let out = SnapshotFile::unnamed(host, directory)?;
-    let (mut writer, mut sieve, mut len) = (out.writer().without_syncs(), PageSieve::new(is_revision), 0);
+    let mut writer = out.writer().without_syncs();
+    let mut sieve = PageSieve::new(is_revision);
+    let mut len = 0;
     source.revision().await?;
     let received = source.snapshot_pieces(|piece| {
         len += piece.blob.len() as u64;

@@ -92,7 +92,8 @@ impl Standby {
             }
             tokio::time::sleep(USERS_TICKS * self.tick).await;
             if let Some(old) = self.old_rights().filter(|_| self.record().stopped.is_empty()) {
-                let (age, limit) = (old.since.elapsed(), self.grace());
+                let age = old.since.elapsed();
+                let limit = self.grace();
                 tracing::warn!(
                     ?age,
                     ?limit,
@@ -152,14 +153,16 @@ impl Standby {
 
     /// Replaces the users and roles. Only a snapshot has the hashes of the passwords.
     pub(super) async fn copy_users(&self, member: &SourceMember) -> Result<(), Failure> {
-        let (source, host) = (&member.source, self.member.host);
+        let source = &member.source;
+        let host = self.member.host;
         let snapshot = snapshot_file::download_without_keys(source, host, &self.member.data_dir).await?;
         let users = blocking(host, move || datadir::standby::users(snapshot)).await?;
         let users = users.map_err(|error| Failure::unknown(error.to_string()))?;
         // The users of a restored source must not replace the users of a standby that is about to stop or to save
         // its state.
         if self.life_of(source, member.generation).await?.1 != Some(true) {
-            let (own, revision) = (self.member.reader.revision(), source.revision().await?);
+            let own = self.member.reader.revision();
+            let revision = source.revision().await?;
             if revision < own || within(self.request_timeout, self.reach(revision)).await.is_err() {
                 return Err(Failure::unavailable(
                     "etcd-rs: the standby copies the users only when it has caught up",

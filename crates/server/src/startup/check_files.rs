@@ -70,7 +70,8 @@ async fn check_databases(
     let meta = state.as_ref().map(|state| AppliedMeta::open(state)).transpose()?;
     let applied = datadir::log_position(&meta.unwrap_or_default());
     if let Some(state) = &state {
-        let (life, applied) = (Life::open(state, member)?, applied.last.map_or(0, |last| last.index));
+        let life = Life::open(state, member)?;
+        let applied = applied.last.map_or(0, |last| last.index);
         log.answer = Some(Arc::new(SameLife { life, applied }));
     }
     let has_log = raftlog::check_log(&log, &applied).await?;

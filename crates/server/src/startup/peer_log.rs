@@ -15,7 +15,8 @@ use crate::member::MemberState;
 
 /// Calls the other members until one responds.
 pub(super) async fn log_first_response(member: Arc<MemberState>, peer_client: PeerClient, pause: Duration) {
-    let (own, mut changes) = (member.member_id.get(), member.signals.members());
+    let own = member.member_id.get();
+    let mut changes = member.signals.members();
     loop {
         let others = member.members.list().into_iter().filter(|other| other.id != own);
         let peer_client = &peer_client;

@@ -96,7 +96,8 @@ impl RunningMember {
             drop(self.shutdown().await);
             return drop(started.send(Err(error)));
         }
-        let ((failed, failure), (done, stopped)) = (mpsc::unbounded_channel(), oneshot::channel());
+        let (failed, failure) = mpsc::unbounded_channel();
+        let (done, stopped) = oneshot::channel();
         drop(started.send(Ok(Server {
             addresses: self.addresses.clone(),
             in_process: self.in_process.clone(),

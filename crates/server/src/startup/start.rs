@@ -57,8 +57,10 @@ pub(super) async fn start(
     dial: Arc<dyn Dial>,
     mut ports: Ports,
 ) -> Result<Server> {
-    let (metrics, memory) = (std::mem::take(&mut ports.metrics), ports.memory.clone());
-    let ((hand_over, handed_over), (started, handle)) = (oneshot::channel(), oneshot::channel());
+    let metrics = std::mem::take(&mut ports.metrics);
+    let memory = ports.memory.clone();
+    let (hand_over, handed_over) = oneshot::channel();
+    let (started, handle) = oneshot::channel();
     let opening = Box::pin(async {
         let source_dialer =
             SourceDialer::new(&config.standby, environment.network.clone().map(|network| network as _))?;
@@ -83,7 +85,8 @@ async fn open(
 ) -> Result<(RunningMember, Starting)> {
     let mut config = Arc::new(config);
     let given = Arc::clone(&config);
-    let (host, (given_state, given_log)) = (environment.host, environment.disks.unzip());
+    let host = environment.host;
+    let (given_state, given_log) = environment.disks.unzip();
     let mut restorer = bootstrap::Restorer::new(&given, host)?;
     if given_state.is_none() {
         crate::migrate::convert_restored(&config).await?;
@@ -91,9 +94,11 @@ async fn open(
     Box::pin(bootstrap::retire_old_data(&config, host, &*dial, ports.peers.empty(), &mut restorer)).await?;
     let open_dir = if config.force_new_cluster { DataDir::open_to_force } else { DataDir::open };
     let mut data_dir = open_dir(&config.data_dir)?;
-    let (has_files, mut files) = (given_state.is_none(), CheckedFiles::default());
+    let has_files = given_state.is_none();
+    let mut files = CheckedFiles::default();
     if has_files {
-        let (config, runtime) = (Arc::clone(&config), tokio::runtime::Handle::current());
+        let config = Arc::clone(&config);
+        let runtime = tokio::runtime::Handle::current();
         // The check reads the whole log.
         let checked = host::Host::REAL.blocking(move || {
             data_dir.check_log(config.wal_dir.as_deref())?;
@@ -126,7 +131,8 @@ async fn open(
         .await?;
     let limits = if host.is_simulated() { None } else { MemoryLimits::of_process() };
     let limit = limits.map(|limits| limits.max);
-    let (shared, budget) = (Arc::clone(&config), MemoryBudget::new(&config, limits, state_size.total_bytes));
+    let shared = Arc::clone(&config);
+    let budget = MemoryBudget::new(&config, limits, state_size.total_bytes);
     for flag in limit.iter().flat_map(|limit| budget.excessive_flags(*limit)) {
         tracing::warn!(
             flag,
@@ -153,7 +159,8 @@ async fn open(
     parts.member.memory.last().log();
     let member = Arc::clone(&parts.member);
     if let Some(file) = audit_file {
-        let (id, revision) = (member.member_id, member.reader.revision());
+        let id = member.member_id;
+        let revision = member.reader.revision();
         let audit = AuditLog::start(host, id, revision, file, &config.audit_reads, budget.audit)?;
         member.audit.get_or_init(|| Arc::new(audit));
     }
@@ -177,7 +184,8 @@ fn open_state(
 }
 
 fn announce(config: &Config, data_dir: &DataDir, member: &MemberState) {
-    let (local, cluster) = (member.member_id.to_string(), member.cluster_id.to_string());
+    let local = member.member_id.to_string();
+    let cluster = member.cluster_id.to_string();
     if data_dir.initialized {
         tracing::info!(data_dir = %config.data_dir.display(), "server has already been initialized");
         tracing::info!(
@@ -399,7 +407,8 @@ mod tests {
         fs::remove_dir_all(config.data_dir.join("member/state")).unwrap();
 
         let forgotten = refuses(&Config { wal_dir: None, ..config.clone() }).await;
-        let (named, before) = (config.data_dir.join("member/log"), wal_dir.join("log"));
+        let named = config.data_dir.join("member/log");
+        let before = wal_dir.join("log");
         let told = format!("is not in {}; it was in {}. Mount", named.display(), before.display());
         assert!(forgotten.contains(&told), "{forgotten}");
         let unmounted = dir.path().join("disk");
@@ -479,7 +488,8 @@ mod tests {
     #[tokio::test(flavor = "multi_thread")]
     async fn a_comment_in_a_directory_is_refused_before_anything_is_created() {
         let dir = tempfile::tempdir().unwrap();
-        let (mut config, commented) = (Config::on_free_ports(dir.path()), dir.path().join("disk # the SSD"));
+        let mut config = Config::on_free_ports(dir.path());
+        let commented = dir.path().join("disk # the SSD");
         config.client_tls.auto = true;
         for config in [
             Config { data_dir: commented.clone(), ..config.clone() },

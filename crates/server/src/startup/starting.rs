@@ -136,13 +136,15 @@ impl Starting {
 impl Joined {
     /// Starts the threads of the watch hub, the flusher and the compactor.
     fn start_threads(&self, server: &mut RunningMember, hub: ::watch::Hub, compactor: Worker) -> Result<()> {
-        let (host, member) = (self.member.host, Arc::clone(&self.member));
+        let host = self.member.host;
+        let member = Arc::clone(&self.member);
         let interval = self.config.watch_progress_notify_interval;
         let reads = Reads::new(host, Handle::current(), member.memory.last().budget.watch_reads());
         server.start_thread(host, "watch-hub", async move {
             Watches::run(member.watch_source(), hub, reads, interval).await
         })?;
-        let (member, (flusher, running)) = (Arc::clone(&self.member), oneshot::channel());
+        let member = Arc::clone(&self.member);
+        let (flusher, running) = oneshot::channel();
         server.threads.flusher = Some(flusher);
         server.start_thread(host, "flusher", async move { flush::run(&member, running).await })?;
         server.start_thread(host, "compactor", compactor.run(self.member.watches.clone()))
@@ -158,7 +160,8 @@ impl Joined {
         let Self { config, member, node, membership, peer_client, .. } = self;
         member.signals.leader.follow(node.leadership());
         server.tasks.spawn("leader log", leader_log::follow(member.member_id.get(), node.leadership()));
-        let (caller, pause) = (peer_client.clone(), config.election_timeout);
+        let caller = peer_client.clone();
+        let pause = config.election_timeout;
         server
             .tasks
             .spawn_finite("peer log", super::peer_log::log_first_response(Arc::clone(member), caller, pause));
@@ -253,7 +256,8 @@ impl Joined {
         server.tasks.spawn("time without a leader", counting);
         let staleness = Arc::new(Staleness::new(config.watch_leaderless_timeout, config.election_timeout));
         server.tasks.spawn("staleness", Arc::clone(&staleness).run(node.clone()));
-        let (metrics, activity) = (Arc::new(GrpcMetrics::new(member.clock)), Arc::<Activity>::default());
+        let metrics = Arc::new(GrpcMetrics::new(member.clock));
+        let activity = Arc::<Activity>::default();
         let recorded = Arc::clone(&activity).record(Arc::clone(&metrics), Arc::clone(member));
         server.tasks.spawn("activity", recorded);
         let trends = Arc::new(Trends::new(

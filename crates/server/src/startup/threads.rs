@@ -24,7 +24,8 @@ pub(crate) fn try_out(budget: ThreadBudget) -> io::Result<()> {
 }
 
 pub(super) fn log(budget: ThreadBudget) {
-    let (task_limit, threads_max) = (budget.task_limit, budget.total());
+    let task_limit = budget.task_limit;
+    let threads_max = budget.total();
     tracing::info!(cores = budget.cores, threads_max, task_limit, "sized the thread pools");
     if task_limit.is_some_and(|limit| limit < threads_max) {
         tracing::warn!(

@@ -38,8 +38,8 @@ pub(super) struct Child {
 impl Child {
     /// The child does not run yet.
     pub(super) fn new(binary: Binary, survives_kill: bool) -> io::Result<Self> {
-        let (interrupt, terminate) =
-            (unix::signal(SignalKind::interrupt())?, unix::signal(SignalKind::terminate())?);
+        let interrupt = unix::signal(SignalKind::interrupt())?;
+        let terminate = unix::signal(SignalKind::terminate())?;
         Ok(Self {
             binary,
             survives_kill,

@@ -30,7 +30,8 @@ pub(super) enum OldData {
 impl OldData {
     /// Locks and reads the data. `work` is the directory of the attempt.
     pub(super) fn read(layout: &Layout, target: Store, work: &Path) -> Result<(Self, Lock)> {
-        let (data_dir, wal_dir) = (&layout.data_dir, layout.wal_dir.as_deref());
+        let data_dir = &layout.data_dir;
+        let wal_dir = layout.wal_dir.as_deref();
         if target == Store::EtcdRs {
             let data = LockedEtcd::open(data_dir, wal_dir)?;
             let lock = data.lock()?;
@@ -110,7 +111,8 @@ pub(super) enum Converted {
 
 impl Conversion {
     pub(super) fn run(mut self, old: OldData) -> Result<Converted> {
-        let (source, new) = (self.work.join("source"), self.work.join("new"));
+        let source = self.work.join("source");
+        let new = self.work.join("new");
         backend::size_thread_pools();
         self.layout.discard()?;
         self.get_source(&old, &source)?;

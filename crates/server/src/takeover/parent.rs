@@ -119,7 +119,8 @@ impl Parent {
     pub(super) fn new(setup: Setup, mut protocol: Protocol, child: Child) -> Self {
         protocol.set_members(Some(setup.members.iter().map(|member| member.id).collect()));
         protocol.names = Names::of(&setup.members);
-        let (status, record) = (watch::Sender::default(), watch::Sender::new(setup.record.clone()));
+        let status = watch::Sender::default();
+        let record = watch::Sender::new(setup.record.clone());
         let (sender, events) = mpsc::channel(EVENTS_MAX);
         Self {
             shared: Shared { status: status.subscribe(), events: sender, offered: Arc::default() },
@@ -192,7 +193,8 @@ impl Parent {
                 self.hear(event);
             }
             self.check_obstacles();
-            let (now, random) = (self.began.elapsed(), Host::REAL.random().max(1));
+            let now = self.began.elapsed();
+            let random = Host::REAL.random().max(1);
             action = if self.child.is_ending {
                 None
             } else {
@@ -254,8 +256,10 @@ impl Parent {
     }
 
     fn poll_members(&mut self) {
-        (self.pollers, self.ahead) = (JoinSet::new(), None);
-        let (peers, own) = (self.peers(), self.protocol.status().id);
+        self.pollers = JoinSet::new();
+        self.ahead = None;
+        let peers = self.peers();
+        let own = self.protocol.status().id;
         let mut members = self.setup.members.clone();
         members.sort_by_key(|member| member.id != own);
         for member in &mut members {
@@ -304,7 +308,8 @@ impl Parent {
                 }
                 if members != self.setup.members {
                     self.protocol.names = Names::of(&members);
-                    (self.setup.members, self.next_check) = (members, Instant::now());
+                    self.setup.members = members;
+                    self.next_check = Instant::now();
                     self.poll_members();
                 }
             }
@@ -409,7 +414,9 @@ impl Parent {
         if self.lock.is_none() && !self.child.is_running() {
             drop(self.work.join_next().await);
         }
-        (self.old_data, self.lock, *self.shared.offered.lock()) = (None, None, None);
+        self.old_data = None;
+        self.lock = None;
+        *self.shared.offered.lock() = None;
         self.ports.close().await;
         self.child.start().map_err(Error::io("start the child"))?;
         // The delay begins when the child lists the members.
@@ -427,7 +434,8 @@ impl Parent {
         if let Err(error) = self.ports.hold_clients(&self.setup.config, &self.setup.security) {
             tracing::warn!(%error, "clients are refused during the conversion");
         }
-        let (layout, target) = (self.setup.layout.clone(), self.setup.target);
+        let layout = self.setup.layout.clone();
+        let target = self.setup.target;
         let seconds = obstacles::data_bytes(&layout.data_dir) / SLOW_BYTES_PER_SECOND;
         self.protocol.stage_max = STAGE_MAX + Duration::from_secs(seconds);
         // Without a quorum, systemd is still waiting for the start, and would kill the conversion.
@@ -489,7 +497,8 @@ impl Parent {
                 let status = self.protocol.status();
                 let report = read.and_then(|(data, lock)| {
                     let report = data.report(status.id, status.cluster_id);
-                    (self.old_data, self.lock) = (Some(data), Some(lock));
+                    self.old_data = Some(data);
+                    self.lock = Some(lock);
                     report
                 });
                 self.protocol.read(report.map_err(|error| error.to_string()));
@@ -524,7 +533,8 @@ impl Parent {
 
     /// Logs what this member waits for, when that changes, and once a minute.
     fn log_wait(&mut self) {
-        let (now, target) = (self.began.elapsed(), self.setup.target);
+        let now = self.began.elapsed();
+        let target = self.setup.target;
         let reason = match (self.stage(), self.ahead) {
             (Stage::Swapped, _) => {
                 (self.protocol.overdue_votes(now).map(|ids| undecided(&ids, target)), None)

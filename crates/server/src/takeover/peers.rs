@@ -88,7 +88,8 @@ impl Peers {
         // The answer of the program that has responded to all recent polls. It is cached, because identifying the
         // program takes two more calls.
         let mut known = None;
-        let (mut stage, mut polls) = (Stage::Greeting, 0_u32);
+        let mut stage = Stage::Greeting;
+        let mut polls = 0_u32;
         loop {
             let asked = Arc::clone(&shared.status.borrow_and_update());
             let answer = match self.call(&member.peer_urls, STATUS_PATH, Some(&asked)).await {
@@ -114,7 +115,8 @@ impl Peers {
                     )
                 }
             };
-            (stage, polls) = (asked.stage, if asked.stage == stage { polls.saturating_add(1) } else { 0 });
+            polls = if asked.stage == stage { polls.saturating_add(1) } else { 0 };
+            stage = asked.stage;
             if let Some(answer) = answer {
                 drop(shared.events.send(Event::Answered { id: member.id, asked, answer }).await);
             }
@@ -149,7 +151,8 @@ impl Peers {
         attempt: u64,
         path: &Path,
     ) -> std::io::Result<()> {
-        let (mut file, mut offset) = (File::create(path)?, 0);
+        let mut file = File::create(path)?;
+        let mut offset = 0;
         loop {
             let own = Arc::clone(&shared.status.borrow());
             if !own.is_in(attempt) {

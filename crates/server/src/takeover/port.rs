@@ -72,7 +72,8 @@ impl Ports {
         if !self.serving.is_empty() {
             return Ok(());
         }
-        let (binding, memory) = (binding(config), MemoryLimit::default());
+        let binding = binding(config);
+        let memory = MemoryLimit::default();
         for listener in Listener::bind_all(&config.listen_peer_urls, security.peer.as_ref(), binding)? {
             let shared = shared.clone();
             let answer = move |request| answer(shared.clone(), request);
@@ -164,7 +165,8 @@ mod tests {
     #[tokio::test]
     async fn only_a_member_of_the_attempt_gets_the_data_and_no_page_gets_anything() {
         let dir = tempfile::tempdir().unwrap();
-        let (socket, source) = (dir.path().join("peer"), dir.path().join("source"));
+        let socket = dir.path().join("peer");
+        let source = dir.path().join("source");
         std::fs::write(&source, "secret").unwrap();
         let config =
             Config { listen_peer_urls: vec![format!("unix://{}", socket.display())], ..Config::default() };
@@ -176,8 +178,8 @@ mod tests {
             stage: Stage::Converting,
             ..Status::default()
         };
-        let ((_own, status), (events, mut heard)) =
-            (watch::channel(Arc::new(own.clone())), mpsc::channel(16));
+        let (_own, status) = watch::channel(Arc::new(own.clone()));
+        let (events, mut heard) = mpsc::channel(16);
         let shared = Shared { status, events, offered: Arc::new(Mutex::new(Some((7, source)))) };
         let mut ports = Ports::default();
         ports.open(&config, &Security::prepare(&config).unwrap(), &shared).unwrap();
@@ -188,7 +190,8 @@ mod tests {
             let response = ::serve::http1::exchange(stream, "peer", request, 1 << 10).await.unwrap();
             (response.status().as_u16(), response.into_body())
         };
-        let (peer, source) = (Status { id: 2, ..own }, "/takeover/source?2");
+        let peer = Status { id: 2, ..own };
+        let source = "/takeover/source?2";
         assert_eq!(post(source, "other", peer.clone()).await, (200, "cret".into()));
         assert_eq!(post(source, "other", Status { id: 3, ..peer.clone() }).await.0, 503);
         assert_eq!(post(source, "other", Status { attempt: 8, ..peer.clone() }).await.0, 503);

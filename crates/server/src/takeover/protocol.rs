@@ -216,7 +216,8 @@ impl Protocol {
     pub(super) fn set_members(&mut self, members: Option<BTreeSet<u64>>) {
         let members = members.filter(|members| members.contains(&self.status.id));
         if self.members != members {
-            (self.members, self.ready_since) = (members, None);
+            self.members = members;
+            self.ready_since = None;
         }
     }
 
@@ -500,7 +501,8 @@ impl Protocol {
         self.joined.insert(attempt);
         self.returned.clear();
         self.status.lost = None;
-        (self.status.attempt, self.status.members) = (attempt, self.members.clone().unwrap_or_default());
+        self.status.attempt = attempt;
+        self.status.members = self.members.clone().unwrap_or_default();
         self.attempt = Attempt { caller, ..Attempt::default() };
         self.enter(stage);
     }
@@ -514,7 +516,8 @@ impl Protocol {
 
     /// Goes from the stop to the swap. An error ends the attempt.
     fn advance(&mut self, since: Duration, now: Duration) -> Result<Option<Action>, String> {
-        let (stage, count) = (self.status.stage, self.status.members.len());
+        let stage = self.status.stage;
+        let count = self.status.members.len();
         let attempt = &self.attempt;
         // Another member swaps only after it has seen equal digests from all members.
         if stage == Stage::Converted && (attempt.is_decided || attempt.furthest == Stage::Swapped) {
@@ -571,14 +574,17 @@ impl Protocol {
     }
 
     fn serve(&mut self, failure: Option<String>) -> Action {
-        (self.status.report, self.status.digest, self.ready_since) = (None, None, None);
+        self.status.report = None;
+        self.status.digest = None;
+        self.ready_since = None;
         self.attempt = Attempt::default();
         self.enter(Stage::Serving);
         Action::Serve(failure)
     }
 
     const fn enter(&mut self, stage: Stage) {
-        (self.status.stage, self.since) = (stage, None);
+        self.status.stage = stage;
+        self.since = None;
     }
 
     fn mark(&mut self, id: u64, is_ready: bool) {
@@ -613,9 +619,11 @@ fn plan(members: &BTreeSet<u64>, reports: &BTreeMap<u64, Report>, names: &Names)
             ));
         }
         if report.log_end >= plan.log_end {
-            (plan.source, plan.log_end) = (id, report.log_end);
+            plan.source = id;
+            plan.log_end = report.log_end;
         }
-        (plan.term, plan.base) = (plan.term.max(report.term), plan.base.min(report.base));
+        plan.term = plan.term.max(report.term);
+        plan.base = plan.base.min(report.base);
     }
     Ok(plan)
 }

@@ -179,7 +179,8 @@ impl Start {
         }
         // A greeting would lengthen the pause of a rollback.
         let stage = if data.is_just_restored() && is_rolled_back { Stage::Serving } else { Stage::Greeting };
-        let (id, cluster_id) = (data.identity().member_id.get(), data.identity().cluster_id.get());
+        let id = data.identity().member_id.get();
+        let cluster_id = data.identity().cluster_id.get();
         Ok(Some(Known { id, cluster_id, members: data.members(), stage }))
     }
 
@@ -235,7 +236,8 @@ impl Start {
         let joins = self.config.initial_cluster_state == ClusterState::Existing && !self.config.auto_join;
         let mut reminder = Instant::now();
         loop {
-            let (mut running, mut waits) = (Vec::new(), joins && !others.is_empty());
+            let mut running = Vec::new();
+            let mut waits = joins && !others.is_empty();
             for found in join_all(others.iter().map(|urls| peers.find(urls))).await {
                 match found {
                     Found::Running(peer) => running.push(peer),
@@ -303,8 +305,8 @@ impl Start {
         let record = layout.prepared().filter(is_own);
         let prepared =
             record.as_ref().map(|record| Prepared { attempt: record.attempt, log_end: record.log_end });
-        let (is_rollback, finished) =
-            (target == Store::Etcd, layout.finished().map_or(0, |record| record.attempt));
+        let is_rollback = target == Store::Etcd;
+        let finished = layout.finished().map_or(0, |record| record.attempt);
         let status = Status { id, cluster_id, is_rollback, finished, stage, ..Status::default() };
         let delay = match (is_rollback, members.len()) {
             (true, 1) => Duration::ZERO,
@@ -331,8 +333,9 @@ impl Start {
     }
 
     async fn undecided(self, record: Record, security: Security) -> Outcome {
-        let (Self { settings, config, layout }, target, members) =
-            (self, record.target, record.members.clone());
+        let Self { settings, config, layout } = self;
+        let target = record.target;
+        let members = record.members.clone();
         let status = Status {
             id: record.member_id,
             cluster_id: record.cluster_id,

@@ -196,7 +196,8 @@ impl std::fmt::Display for Listener {
 
 fn bind_tcp(address: SocketAddr, all: &[String], reuse_port: bool) -> Result<Socket> {
     let mut options = net::BindOptions::default();
-    (options.reuse_port, options.one_family) = (reuse_port, lists_both_families(all, address.port()));
+    options.reuse_port = reuse_port;
+    options.one_family = lists_both_families(all, address.port());
     match net::bind(address, options) {
         Ok((listener, bound)) => Ok(Socket::Tcp(listener, bound.ip())),
         Err(error) => Err(in_gos_words(error, format!("listen tcp {address}: bind"))),

@@ -36,7 +36,8 @@ impl Security {
     /// A file is missing or invalid, or a URL requires TLS without a certificate.
     pub(crate) fn prepare(config: &Config) -> Result<Self> {
         let years = config.self_signed_cert_validity;
-        let (client, peer) = (&config.client_tls, &config.peer_tls);
+        let client = &config.client_tls;
+        let peer = &config.peer_tls;
         let peer_urls = parsed(&config.listen_peer_urls)?;
         let peer_settings = match peer.auto {
             true => automatic("peer", &peer.settings, &peer_urls, &config.data_dir, years)?,
@@ -243,7 +244,8 @@ mod tests {
                 self_signed_cert_validity: years,
                 ..Config::default()
             };
-            (config.client_tls.auto, config.peer_tls.auto) = (true, true);
+            config.client_tls.auto = true;
+            config.peer_tls.auto = true;
             config
         };
         assert_eq!(

@@ -90,7 +90,8 @@ impl AsRef<[u8]> for TakenPiece {
 
 impl Drop for TakenPiece {
     fn drop(&mut self) {
-        (self.bytes, self.charge) = (Bytes::new(), None);
+        self.bytes = Bytes::new();
+        self.charge = None;
         let mut buffer = self.outbox.buffer.lock();
         buffer.unsent.own -= self.size.own;
         buffer.unsent.shared -= self.size.shared;
@@ -149,7 +150,8 @@ impl OutboxBuffer {
             }
             OutboxPart::Shared(events, taken) => {
                 // A connection counts what it takes against its limit. It must not be closed for memory that it shares.
-                let (is_shared, length) = (Arc::strong_count(&events) > 1, events.bytes.len());
+                let is_shared = Arc::strong_count(&events) > 1;
+                let length = events.bytes.len();
                 let end = if is_shared { length.min(taken + PIECE_BYTES) } else { length };
                 if end < length {
                     self.parts.push_front(OutboxPart::Shared(Arc::clone(&events), end));
@@ -164,7 +166,8 @@ impl OutboxBuffer {
         if self.parts.is_empty() {
             return self.take_piece();
         }
-        let (mut all, mut size) = (BytesMut::with_capacity(self.len()), UnsentBytes::default());
+        let mut all = BytesMut::with_capacity(self.len());
+        let mut size = UnsentBytes::default();
         while !self.is_drained() {
             let (bytes, UnsentBytes { own, shared }, _) = self.take_piece();
             all.extend_from_slice(&bytes);
@@ -330,7 +333,8 @@ impl Stream {
         if buffer.has_room_for_requests() {
             return Poll::Ready(());
         }
-        (buffer.waker, buffer.has_paused_requests) = (Some(cx.waker().clone()), true);
+        buffer.waker = Some(cx.waker().clone());
+        buffer.has_paused_requests = true;
         Poll::Pending
     }
 
@@ -368,7 +372,8 @@ impl Stream {
             return Poll::Pending;
         }
         let (bytes, size, charge) = take(&mut buffer);
-        let (outbox, hub_handle) = (Arc::clone(&self.outbox), Arc::clone(&self.hub_handle));
+        let outbox = Arc::clone(&self.outbox);
+        let hub_handle = Arc::clone(&self.hub_handle);
         Poll::Ready(Some(TakenPiece { bytes, size, charge, outbox, hub_handle }))
     }
 }
@@ -388,11 +393,13 @@ mod tests {
     /// Regression: each paused watcher held its own copy of a large event.
     #[test]
     fn outboxes_share_large_events_and_send_the_same_bytes_as_without_sharing() {
-        let (watches, cx) = (Watches::new(Host::REAL, usize::MAX), Context::from_waker(Waker::noop()));
+        let watches = Watches::new(Host::REAL, usize::MAX);
+        let cx = Context::from_waker(Waker::noop());
         for size in [SHARED_BYTES - 1, SHARED_BYTES, 2 * PIECE_BYTES, 3 * OUTBOX_BYTES] {
             let events: Vec<u8> = (0..=250).cycle().take(size).collect();
             let streams = [0, 1, 2].map(|id| {
-                let (stream, mut expected) = (watches.open(), BytesMut::new());
+                let stream = watches.open();
+                let mut expected = BytesMut::new();
                 for response in
                     [&[&b"before"[..]][..], &[b"header", &[id], &events[..9], &events[9..]], &[b"after"]]
                 {

@@ -31,8 +31,10 @@ impl Reads {
     }
 
     pub(super) fn start(&self, read: Read) {
-        let (host, _entered) = (self.host, self.runtime.enter());
-        let (is_large, read) = (read.is_large(), Arc::new(Mutex::new(Some(read))));
+        let host = self.host;
+        let _entered = self.runtime.enter();
+        let is_large = read.is_large();
+        let read = Arc::new(Mutex::new(Some(read)));
         let run = move || read.lock().take().map(Read::run);
         // The allocator keeps the free memory of a thread, so each thread of the pool would keep the memory of a
         // large read.

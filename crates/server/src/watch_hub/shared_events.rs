@@ -79,7 +79,8 @@ impl SharedEvents {
 }
 
 fn key(parts: &[&[u8]]) -> (usize, u64) {
-    let (mut length, mut hasher) = (0, DefaultHasher::new());
+    let mut length = 0;
+    let mut hasher = DefaultHasher::new();
     for part in parts {
         hasher.write(&part[..HASHED_BYTES.saturating_sub(length).min(part.len())]);
         length += part.len();
@@ -93,7 +94,8 @@ mod tests {
 
     #[test]
     fn only_equal_events_are_shared() {
-        let (mut shared, events) = (SharedEvents::default(), vec![7; 3000]);
+        let mut shared = SharedEvents::default();
+        let events = vec![7; 3000];
         for at in [0, 1, HASHED_BYTES - 1, HASHED_BYTES, 2999] {
             let first = shared.get(&[&events]);
             assert!(Arc::ptr_eq(&first, &shared.get(&[&events[..at], &events[at..]])));

@@ -140,7 +140,8 @@ impl<'a> Thread<'a> {
         let mut affected =
             Vec::from_iter(self.streams.iter().filter(|(_, open)| is_affected(open)).map(|(id, _)| *id));
         affected.sort_unstable();
-        let (mut watchers, mut streams) = (0, 0);
+        let mut watchers = 0;
+        let mut streams = 0;
         for id in affected {
             let Some(Open { id: stream, user: Some(user), .. }) = self.streams.get_mut(&id) else { continue };
             let denied =
@@ -191,8 +192,10 @@ impl<'a> Thread<'a> {
 
     /// Waits for messages or the next progress notification, and then for the end of the wave. It is cancel safe.
     fn inbox_due(&self) -> impl Future<Output = ()> + use<'a> {
-        let (hub_handle, clock) = (&self.source.watches.hub_handle, self.source.clock);
-        let (next_progress, next_wave) = (self.next_progress, self.next_wave);
+        let hub_handle = &self.source.watches.hub_handle;
+        let clock = self.source.clock;
+        let next_progress = self.next_progress;
+        let next_wave = self.next_wave;
         let is_idle = || {
             let inbox = hub_handle.inbox();
             !inbox.stopped && inbox.is_idle(hub_handle.streams.load(Ordering::Relaxed))

@@ -66,7 +66,8 @@ async fn request(cluster: &Cluster, name: &str, id: u64) -> Value {
 
 /// Sends a request to a member, and returns the response with its headers.
 async fn ask(cluster: &Cluster, name: &str, request: &Value) -> String {
-    let (body, mut response) = (request.to_string(), String::new());
+    let body = request.to_string();
+    let mut response = String::new();
     let call = format!("POST /members/join HTTP/1.0\r\ncontent-length: {}\r\n\r\n{body}", body.len());
     let mut socket = TcpStream::connect(peer_address(cluster, name)).await.unwrap();
     socket.write_all(call.as_bytes()).await.unwrap();
@@ -86,7 +87,8 @@ async fn ask_leader(cluster: &Cluster, request: &Value) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn members_found_grow_and_replace_themselves_with_the_same_flags() {
-    let (founders, all) = (["a", "b", "c"], ["a", "b", "c", "d", "e"]);
+    let founders = ["a", "b", "c"];
+    let all = ["a", "b", "c", "d", "e"];
     let mut cluster = planned(&all).await;
     // d is not listed, and e has a longer list than the founders.
     let mut configs: Vec<Config> = all[..4].iter().map(|name| flags(&cluster, name, &founders)).collect();
@@ -95,7 +97,8 @@ async fn members_found_grow_and_replace_themselves_with_the_same_flags() {
     put(&cluster, "e", "k").await;
     assert_eq!(names(&cluster, "a").await, all);
 
-    let (old, kept) = (cluster.id("a").await, cluster.id("b").await);
+    let old = cluster.id("a").await;
+    let kept = cluster.id("b").await;
     lose(&mut cluster, "a").await;
     cluster.stop("b").await;
     start(&mut cluster, &["a", "b"], &founders).await;
@@ -164,7 +167,8 @@ async fn late_repeated_and_foreign_requests_change_nothing() {
     let lost = cluster.id("c").await;
     lose(&mut cluster, "c").await;
     start(&mut cluster, &["c"], &all).await;
-    let (new, members) = (cluster.id("c").await, cluster.members("a").await);
+    let new = cluster.id("c").await;
+    let members = cluster.members("a").await;
     cluster.urls.insert("x".to_owned(), peer_url());
 
     let with = |mut request: Value, key: &str, value: Value| {

@@ -27,7 +27,8 @@ async fn a_forgotten_flag_is_ignored_until_a_start_without_it() {
     cluster.stop("a").await;
     force(&mut cluster, "a").await;
     cluster.stop("a").await;
-    let (state, older) = (cluster.dir.path().join("a/member/state"), cluster.dir.path().join("older"));
+    let state = cluster.dir.path().join("a/member/state");
+    let older = cluster.dir.path().join("older");
     assert!(Command::new("cp").arg("-r").args([&state, &older]).status().unwrap().success());
     force(&mut cluster, "a").await;
     cluster.grow("a", &["b", "c"]).await;

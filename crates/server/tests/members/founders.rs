@@ -88,7 +88,8 @@ async fn livez_succeeds_during_bootstrap() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_sole_initial_member_without_data_exits_while_its_cluster_calls() {
     let mut cluster = Cluster::start(&["a"]).await;
-    let (first, id) = (cluster.config("a", ClusterState::New), cluster.id("a").await);
+    let first = cluster.config("a", ClusterState::New);
+    let id = cluster.id("a").await;
     cluster.grow("a", &["b", "c"]).await;
     cluster.stop("a").await;
     std::fs::remove_dir_all(&first.data_dir).unwrap();

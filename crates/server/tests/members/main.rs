@@ -84,7 +84,8 @@ async fn an_added_voter_does_not_block_writes_before_it_starts_and_cannot_return
 #[tokio::test(flavor = "multi_thread")]
 async fn the_leader_can_be_removed_through_any_member() {
     let mut cluster = Cluster::start(&["a", "b", "c"]).await;
-    let (leader, follower) = (cluster.leader().await, cluster.follower().await);
+    let leader = cluster.leader().await;
+    let follower = cluster.follower().await;
     let id = cluster.id(&leader).await;
     let left = retry_while_unhealthy(async || cluster.remove(&follower, id).await).await.unwrap().members;
     assert_eq!(left.len(), 2);
@@ -106,7 +107,8 @@ async fn the_leader_can_be_removed_through_any_member() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_that_was_removed_while_it_was_down_does_not_start_again() {
     let mut cluster = Cluster::start(&["a", "b", "c"]).await;
-    let (leader, follower) = (cluster.leader().await, cluster.follower().await);
+    let leader = cluster.leader().await;
+    let follower = cluster.follower().await;
     let id = cluster.id(&follower).await;
     cluster.stop(&follower).await;
     retry_while_unhealthy(async || cluster.remove(&leader, id).await).await.unwrap();
@@ -274,8 +276,10 @@ async fn a_member_with_updated_peer_urls_rejoins() {
 #[tokio::test(flavor = "multi_thread")]
 async fn only_the_leader_transfers_leadership_and_only_to_a_running_voter() {
     let mut cluster = Cluster::start(&["a", "b", "c"]).await;
-    let (leader, follower) = (cluster.leader().await, cluster.follower().await);
-    let (leader_id, follower_id) = (cluster.id(&leader).await, cluster.id(&follower).await);
+    let leader = cluster.leader().await;
+    let follower = cluster.follower().await;
+    let leader_id = cluster.id(&leader).await;
+    let follower_id = cluster.id(&follower).await;
     let refused = cluster.move_leader(&follower, follower_id).await.unwrap_err();
     assert!(refused.is(status::NOT_LEADER), "{refused:?}");
     let refused = cluster.move_leader(&leader, 7).await.unwrap_err();
@@ -293,7 +297,8 @@ async fn only_the_leader_transfers_leadership_and_only_to_a_running_voter() {
 async fn a_transfer_that_meets_the_removal_of_its_target_succeeds_or_is_refused() {
     for round_trips in 0..3 {
         let mut cluster = Cluster::start(&["a", "b", "c"]).await;
-        let (leader, follower) = (cluster.leader().await, cluster.follower().await);
+        let leader = cluster.leader().await;
+        let follower = cluster.follower().await;
         let id = cluster.id(&follower).await;
         let transfer = async {
             for _ in 0..round_trips {
@@ -374,11 +379,12 @@ async fn without_a_leader_only_requests_that_need_none_succeed() {
     assert!(renewed.next::<pb::LeaseKeepAliveResponse>().await.unwrap_err().is(status::NO_LEADER));
     assert_eq!(cluster.status("a").await.leader, 0);
     assert_eq!(cluster.count("a", "k", true).await, Ok(1), "serializable reads need no leader");
-    let (put, ask) =
-        (pb::PutRequest { key: "k".into(), ..Default::default() }, pb::LeaseTimeToLiveRequest::default());
+    let put = pb::PutRequest { key: "k".into(), ..Default::default() };
+    let ask = pb::LeaseTimeToLiveRequest::default();
     let add = pb::MemberAddRequest { peer_ur_ls: vec!["http://127.0.0.1:1".to_owned()], is_learner: true };
     // etcd reads users and the authentication status through a proposal, but keys with a read index.
-    let (auth_status, users) = (pb::AuthStatusRequest {}, pb::AuthUserListRequest {});
+    let auth_status = pb::AuthStatusRequest {};
+    let users = pb::AuthUserListRequest {};
     let promote = pb::MemberPromoteRequest { id: 1 };
     let (put, asked, added, promoted, auth_status, users, read) = tokio::join!(
         client.call::<pb::PutResponse>("/etcdserverpb.KV/Put", &put),

@@ -13,7 +13,8 @@ use crate::common::{Client, config, post};
 
 /// Enables authentication, and returns a token of the user root.
 pub(crate) async fn log_in(client: &Client) -> String {
-    let (name, password) = ("root".to_owned(), "secret".to_owned());
+    let name = "root".to_owned();
+    let password = "secret".to_owned();
     let user =
         pb::AuthUserAddRequest { name: name.clone(), password: password.clone(), ..Default::default() };
     client.call::<pb::AuthUserAddResponse>("/etcdserverpb.Auth/UserAdd", &user).await.unwrap();

@@ -9,7 +9,8 @@ use crate::common::own_address;
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restarted_member_serves_only_with_the_writes_that_it_has_missed() {
     let mut cluster = Cluster::start(&["a", "b", "c"]).await;
-    let (leader, late) = (cluster.leader().await, cluster.follower().await);
+    let leader = cluster.leader().await;
+    let late = cluster.follower().await;
     // The log has the first writes, and only a snapshot has the others.
     for missed in [5, 200] {
         cluster.stop(&late).await;

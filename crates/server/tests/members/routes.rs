@@ -51,7 +51,9 @@ const CHANGE_ROLE: &[Method] = &[StandbyPromote, StandbyFence, StandbyForget];
 
 /// A request that passes the checks of its arguments, and never waits for another client.
 fn request(method: Method) -> Vec<u8> {
-    let (key, name, lease) = (Bytes::from("k"), Bytes::from("e"), 1);
+    let key = Bytes::from("k");
+    let name = Bytes::from("e");
+    let lease = 1;
     let put = pb::PutRequest { key: key.clone(), ..Default::default() };
     let leader = Some(election::LeaderKey { name: name.clone(), key: key.clone(), rev: 1, lease });
     let quota = Some(rs::Quota { prefix: key.clone(), keys: 9, ..Default::default() });
@@ -145,7 +147,8 @@ async fn an_observer_serves_all_methods_and_a_learner_only_its_own() {
 /// Regression: a fenced cluster listed old quotas, users and roles.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_standby_serves_as_its_source_does_and_the_fenced_source_refuses() {
-    let (source, mut standby) = (Cluster::start(&["a"]).await, Cluster::start(&[]).await);
+    let source = Cluster::start(&["a"]).await;
+    let mut standby = Cluster::start(&[]).await;
     let usual = usual(source.client("a")).await;
     standby.urls.insert("s".to_owned(), peer_url());
     let mut config = standby.config("s", ClusterState::New);

@@ -71,7 +71,9 @@ async fn a_downgrade_is_validated_enabled_and_cancelled() {
     let client = Client::connect(&server).await;
     assert_eq!(told(&peer, "GET").await, enabled_is("false"));
     assert_eq!(told(&peer, "POST").await.0, "HTTP/1.1 405 Method Not Allowed");
-    let (validate, enable, cancel) = (Validate.into(), Enable.into(), Cancel.into());
+    let validate = Validate.into();
+    let enable = Enable.into();
+    let cancel = Cancel.into();
     for (target, expected) in [
         ("x", status::WRONG_DOWNGRADE_VERSION_FORMAT),
         ("3.7", status::INVALID_DOWNGRADE_TARGET_VERSION),

@@ -212,7 +212,8 @@ fn with_timeout(timeout: &str, path: &str) -> http::Request<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_call_ends_at_its_deadline() {
     let (_dir, server, client) = with(|_| {}).await;
-    let (path, lock) = ("/v3lockpb.Lock/Lock", LockRequest { name: "l".into(), lease: 0 });
+    let path = "/v3lockpb.Lock/Lock";
+    let lock = LockRequest { name: "l".into(), lease: 0 };
     client.call::<LockResponse>(path, &lock).await.expect("the lock is free");
     let mut waiting = client.stream_of(with_timeout("50m", path), &lock).await;
     let ended = waiting.next::<LockResponse>().await.unwrap_err();

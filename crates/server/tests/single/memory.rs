@@ -164,8 +164,10 @@ async fn a_burst_of_puts_waits_for_memory() {
 async fn unfinished_uploads_take_bounded_memory_and_starve_no_other_client() {
     let dir = tempfile::tempdir().unwrap();
     let (server, other) = try_start(dir.path(), 128).await.unwrap();
-    let (client, almost) = (Client::connect(&server).await, frame(&vec![0; 2_000_000]).slice(..1_900_000));
-    let (mut responses, mut uploads) = (Vec::new(), Vec::new());
+    let client = Client::connect(&server).await;
+    let almost = frame(&vec![0; 2_000_000]).slice(..1_900_000);
+    let mut responses = Vec::new();
+    let mut uploads = Vec::new();
     for _ in 0..400 {
         let (response, mut upload) = client.open(post("/etcdserverpb.KV/Put")).await;
         drop(upload.send_data(almost.clone(), false));

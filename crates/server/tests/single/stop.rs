@@ -71,7 +71,8 @@ async fn a_corrupt_record_stops_the_member_and_the_error_names_the_file() {
         // when it starts, so it does not notice the corruption then.
         let value =
             (0..1000u64).flat_map(|at| (at + 1000 * n).wrapping_mul(0x9e37_79b9_7f4a_7c15).to_le_bytes());
-        let (key, value) = (n.to_string().into(), value.collect::<Vec<u8>>().into());
+        let key = n.to_string().into();
+        let value = value.collect::<Vec<u8>>().into();
         let request = pb::PutRequest { key, value, ..Default::default() };
         client.call::<pb::PutResponse>("/etcdserverpb.KV/Put", &request).await.unwrap();
     }

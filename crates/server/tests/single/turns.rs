@@ -73,7 +73,8 @@ async fn others_are_served_without_cutting_off_a_paused_reader() {
     // Large responses get 9 MiB.
     let server =
         Server::start(Config { answer_bytes_max: Some(12 * MIB), ..config(dir.path()) }).await.unwrap();
-    let (paused, other) = (Client::connect(&server).await, Client::connect(&server).await);
+    let paused = Client::connect(&server).await;
+    let other = Client::connect(&server).await;
     let list = pb::RangeRequest { key: "0".into(), range_end: ":".into(), ..Default::default() };
     // A list in this order is created whole. It takes more than half of the memory for large responses, and then
     // exceeds it.
@@ -105,7 +106,8 @@ async fn watchers_that_share_large_events_get_them_whole_and_in_order() {
     const SIZES: [usize; 5] = [10, 70_000, MIB, 10, 200_000];
     let dir = tempfile::tempdir().unwrap();
     let server = common::start(dir.path()).await;
-    let (writer, mut watchers) = (Client::connect(&server).await, Vec::new());
+    let writer = Client::connect(&server).await;
+    let mut watchers = Vec::new();
     // One more watcher starts before each put. Each reads the earlier events from the history.
     for (watch_id, bytes) in (1..).zip(SIZES) {
         let create =
@@ -141,7 +143,8 @@ async fn paused_exports_delay_no_page_and_outlast_a_compaction() {
         put(&other, format!("k{key}"), MIB).await;
     }
     let export = pb::RangeRequest { key: "k".into(), range_end: "l".into(), ..Default::default() };
-    let (page, mut paused) = (pb::RangeRequest { limit: 3, ..export.clone() }, Vec::new());
+    let page = pb::RangeRequest { limit: 3, ..export.clone() };
+    let mut paused = Vec::new();
     for _ in 0..3 {
         assert_eq!(other.call::<pb::RangeResponse>(RANGE, &page).await.unwrap().kvs.len(), 3);
         let client = Client::connect(&server).await;

@@ -39,7 +39,8 @@ pub(super) fn apply(
         return Ok(assign(cx, index, request)?);
     }
     store.rules().check_root(identity)?;
-    let (enabled, tx) = (store.rules().enabled(), txn.tx());
+    let enabled = store.rules().enabled();
+    let tx = txn.tx();
     match change {
         Change::Enable(_) => store.enable(tx),
         Change::Disable(_) => store.disable(tx),
@@ -96,7 +97,8 @@ fn log(change: &Change, by: Option<&str>) {
             );
         }
         Change::RoleRevokePermission(grant) => {
-            let (key, range_end) = (text(&grant.key), text(&grant.range_end));
+            let key = text(&grant.key);
+            let range_end = text(&grant.range_end);
             info!(role_name = grant.role, key, range_end, by, "revoked a permission on range");
         }
         Change::Enable(_) | Change::Disable(_) | Change::TokenAssign(_) => {}

@@ -103,7 +103,8 @@ mod tests {
     impl Pair {
         fn new() -> Self {
             let disk = Arc::default();
-            let (leader, follower) = (Member::new(1, &Arc::default()), Member::new(2, &disk));
+            let leader = Member::new(1, &Arc::default());
+            let follower = Member::new(2, &disk);
             leader.state.lessor.promote(at(0), at(1));
             let mut pair = Self { leader, follower, disk };
             pair.apply(&Command::lease_grant(&LeaseGrantRequest { ttl: 1000, id: LEASE.get() }));

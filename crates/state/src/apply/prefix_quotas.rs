@@ -170,7 +170,8 @@ mod tests {
                 let keys = model.iter().filter(|(key, _)| key.starts_with(prefix));
                 keys.fold((0, 0), |(bytes, keys), (key, size)| (bytes + (key.len() + size) as u64, keys + 1))
             };
-            let ((bytes_before, keys_before), (bytes, keys)) = (measure(before), measure(after));
+            let (bytes_before, keys_before) = measure(before);
+            let (bytes, keys) = measure(after);
             (*bytes_max > 0 && bytes > *bytes_max && bytes > bytes_before)
                 || (*keys_max > 0 && keys > *keys_max && keys > keys_before)
         })
@@ -181,7 +182,8 @@ mod tests {
         fn a_request_takes_effect_unless_its_result_exceeds_a_quota(steps in vec(step(), 0..60)) {
             let backend = Default::default();
             let mut member = Member::new(1, &backend);
-            let (mut model, mut quotas) = (Model::new(), BTreeMap::new());
+            let mut model = Model::new();
+            let mut quotas = BTreeMap::new();
             for step in &steps {
                 let mut after = model.clone();
                 let command = match step {

@@ -39,9 +39,11 @@ pub(super) fn apply(
         return Ok(Output::Revision(txn.revision()));
     }
     let mut record = StandbyRecord::clone(&before);
-    let (phase, has_next_fence) = (record.phase(), record.fences < Fence::NUMBER_MAX);
+    let phase = record.phase();
+    let has_next_fence = record.fences < Fence::NUMBER_MAX;
     let follows = phase != Phase::Primary && record.stopped.is_empty();
-    let (mut compacted, mut running) = (None, None);
+    let mut compacted = None;
+    let mut running = None;
     match step {
         Step::Revisions(bytes) if follows => {
             record.stopped = revisions(cx, txn, bytes, &mut running)?.unwrap_or_default();
@@ -83,7 +85,8 @@ pub(super) fn apply(
             cx.observer.notify(Event::RevisionRaised);
         }
         Step::Fence(tag) if phase == Phase::Primary && has_next_fence => {
-            (record.tag, record.fences) = (tag_or(&record, tag), record.fences + 1);
+            record.tag = tag_or(&record, tag);
+            record.fences += 1;
             cx.state.alarms.set_fence(txn, Fence::last(FenceKind::Handover, &record), true);
         }
         Step::Follow(request) if phase != Phase::Promoting => follow(cx, txn, &mut record, request)?,

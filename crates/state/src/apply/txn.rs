@@ -290,7 +290,8 @@ mod tests {
     #[test]
     fn a_transaction_with_a_too_large_response_still_writes() {
         let machine = open(1, &Arc::default());
-        let (state, mut store) = (Arc::clone(machine.state()), machine.into_store());
+        let state = Arc::clone(machine.state());
+        let mut store = machine.into_store();
         let mut txn = store.write();
         txn.put("k".into(), vec![0; 1000].into(), LeaseId::NONE).unwrap();
         txn.end_request();

@@ -70,7 +70,8 @@ fn members_of_one_life_admit_each_other_however_far_they_lag() {
 fn two_lives_from_the_same_data_refuse_each_other_whichever_members_ran_in_them() {
     for (old, new) in MAJORITIES.into_iter().flat_map(|old| MAJORITIES.map(|new| (old, new))) {
         for (a, b) in old.iter().flat_map(|a| new.iter().map(move |b| (*a, *b))).filter(|(a, b)| a != b) {
-            let (a, b) = (member(a, 10 + a, None, &log(10, old)), member(b, 20 + b, None, &log(20, new)));
+            let a = member(a, 10 + a, None, &log(10, old));
+            let b = member(b, 20 + b, None, &log(20, new));
             for refusal in [call(&a, &b).unwrap_err(), call(&b, &a).unwrap_err()] {
                 assert!(refusal.contains("different lives") && refusal.contains("aside"), "{refusal}");
             }
@@ -109,7 +110,8 @@ fn an_empty_initial_member_meets_only_a_life_that_started_empty() {
 
 #[test]
 fn a_forced_member_refuses_a_member_that_joined_the_old_cluster_after_its_data_ends() {
-    let (mut old, mut forced) = (log(10, &[1, 2, 3]), log(10, &[1, 2, 3]));
+    let mut old = log(10, &[1, 2, 3]);
+    let mut forced = log(10, &[1, 2, 3]);
     let join = [Command::member_add(&MemberAdd { member: Some(record(4)) }), publish(4, 14)];
     old.extend(join.clone());
     forced.push(Command::members_keep(&MembersKeep { member: Some(record(1)), mark: 77 }));

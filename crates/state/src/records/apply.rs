@@ -229,7 +229,8 @@ mod tests {
     use super::*;
 
     fn event(kind: EventType, key: &'static str, [created, modified, version, lease]: [i64; 4]) -> Event {
-        let (key, value) = (key.into(), Bytes::new());
+        let key = key.into();
+        let value = Bytes::new();
         let kv = KeyValue { key, value, create_revision: created, mod_revision: modified, version, lease };
         Event { r#type: kind.into(), kv: Some(kv), prev_kv: None }
     }
@@ -247,7 +248,8 @@ mod tests {
     fn applied(records: &[Record]) -> Result<Vec<(i64, i64)>> {
         let backend = Arc::new(MemBackend::new());
         let open = || Lessor::open(&*backend, lease::Options::default()).unwrap();
-        let (mut store, lessor) = (Store::open(backend.clone()).unwrap(), open());
+        let mut store = Store::open(backend.clone()).unwrap();
+        let lessor = open();
         let mut txn = store.write();
         let first = revision(2, event(EventType::Put, "a", [2, 2, 1, 7]), &[Lease::new(7, 60)]);
         for record in [&first].into_iter().chain(records) {
@@ -285,7 +287,8 @@ mod tests {
 
     #[test]
     fn a_revision_is_applied_whole_or_not_at_all() {
-        let (put, delete) = (EventType::Put, EventType::Delete);
+        let put = EventType::Put;
+        let delete = EventType::Delete;
         let fitting =
             [event(put, "a", [2, 2, 1, 7]), event(delete, "a", [0, 2, 0, 0]), event(put, "a", [2, 2, 1, 0])];
         let misfits =

@@ -106,7 +106,8 @@ mod tests {
 
     /// The intervals that end with a release, if the process has this number of faults in each.
     fn releases(faults: impl Fn(u32) -> c_long) -> Vec<u32> {
-        let (mut pace, mut total) = (Pace::START, 0);
+        let mut pace = Pace::START;
+        let mut total = 0;
         let is_due = |interval: &u32| {
             total += faults(*interval);
             pace.is_release_due(total)

@@ -92,7 +92,8 @@ mod tests {
     #[test]
     fn a_write_replaces_the_remains_of_a_crash_and_a_failed_one_changes_nothing() {
         let dir = tempfile::tempdir().unwrap();
-        let (path, temporary) = (dir.path().join("FILE"), dir.path().join("FILE.tmp"));
+        let path = dir.path().join("FILE");
+        let temporary = dir.path().join("FILE.tmp");
         fs::write(&temporary, "left by a crash").unwrap();
         write(&path, b"first", 0o600).unwrap();
         fs::create_dir(&temporary).unwrap();

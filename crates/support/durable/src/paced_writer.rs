@@ -95,7 +95,8 @@ impl<'a> PacedWriter<'a> {
             let (step, rest) = bytes.split_at(bytes.len().min(room));
             self.file.write_all_at(step, offset)?;
             self.written += step.len() as u64;
-            (bytes, offset) = (rest, offset + step.len() as u64);
+            bytes = rest;
+            offset += step.len() as u64;
         }
         Ok(())
     }

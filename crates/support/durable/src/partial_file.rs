@@ -142,7 +142,8 @@ mod tests {
     #[test]
     fn without_locks_only_the_later_of_two_writers_publishes() {
         let dir = tempfile::tempdir().unwrap();
-        let (path, part) = (dir.path().join("file"), dir.path().join("file.part"));
+        let path = dir.path().join("file");
+        let part = dir.path().join("file.part");
         let open = |kind: io::ErrorKind| {
             PartialFile::open(&part, |_| Err(TryLockError::Error(kind.into()))).unwrap()
         };
@@ -160,7 +161,8 @@ mod tests {
     #[test]
     fn concurrent_writers_publish_only_complete_files() {
         let dir = tempfile::tempdir().unwrap();
-        let (path, remains) = (&dir.path().join("file"), dir.path().join("file.part"));
+        let path = &dir.path().join("file");
+        let remains = dir.path().join("file.part");
         fs::write(&remains, [9; 500]).unwrap();
         std::thread::scope(|scope| {
             for writer in 0..8 {

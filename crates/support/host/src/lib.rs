@@ -244,7 +244,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_simulated_host_works_on_the_thread_of_its_runtime_in_virtual_time() {
-        let (host, start) = (Host::simulated(&SlowMachine), Instant::now());
+        let host = Host::simulated(&SlowMachine);
+        let start = Instant::now();
         let worker = host.worker("worker", async move {
             host.stall(Work::Disk).await;
             host.sleep(Duration::from_secs(1)).await;
@@ -265,7 +266,8 @@ mod tests {
     #[test]
     fn the_shorter_of_two_nested_timeouts_ends_the_wait() {
         let host = Host::REAL;
-        let (short, long) = (Duration::from_millis(1), Duration::MAX);
+        let short = Duration::from_millis(1);
+        let long = Duration::MAX;
         assert_eq!(block_on(host.timeout(long, host.sleep(short))), Some(()));
         assert_eq!(block_on(host.timeout(short, host.sleep(long))), None);
     }
@@ -273,7 +275,8 @@ mod tests {
     /// Channels of the standard library park the thread, too, and so consume its token.
     #[test]
     fn a_worker_that_blocks_misses_no_wakeup() {
-        let ((wake, mut woken), (go_on, told)) = (oneshot::channel(), mpsc::channel());
+        let (wake, mut woken) = oneshot::channel();
+        let (go_on, told) = mpsc::channel();
         let (polled, was_polled) = mpsc::channel();
         let work = std::future::poll_fn(move |context| {
             let result = std::pin::Pin::new(&mut woken).poll(context);

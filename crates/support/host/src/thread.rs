@@ -32,7 +32,8 @@ impl Wake for ThreadWaker {
 pub fn block_on<T>(future: impl Future<Output = T>) -> T {
     let state = Arc::new(ThreadWaker { thread: thread::current(), is_woken: AtomicBool::new(false) });
     let waker = Waker::from(Arc::clone(&state));
-    let (mut future, mut context) = (pin!(future), Context::from_waker(&waker));
+    let mut future = pin!(future);
+    let mut context = Context::from_waker(&waker);
     loop {
         let polled = future.as_mut().poll(&mut context);
         let deadline = DEADLINE.take();

@@ -61,7 +61,10 @@ impl<V> Lookups<V> {
     fn finish(&mut self, result: io::Result<V>) {
         self.is_in_flight = false;
         match result {
-            Ok(found) => (self.found, self.is_deleted) = (Some(found), false),
+            Ok(found) => {
+                self.found = Some(found);
+                self.is_deleted = false;
+            }
             Err(error) => {
                 self.is_deleted |= error.kind() == io::ErrorKind::NotFound;
                 self.failure = error.to_string();
@@ -105,16 +108,20 @@ impl<V: Clone + Send + Sync + 'static> Cache<V> {
         lookup: impl FnOnce() -> io::Result<V> + Send + 'static,
     ) -> watch::Receiver<Lookups<V>> {
         let sender = self.entry(key);
-        let (receiver, mut is_first) = (sender.subscribe(), false);
+        let receiver = sender.subscribe();
+        let mut is_first = false;
         sender.send_if_modified(|lookups| {
             if !lookups.is_in_flight {
-                (is_first, lookups.is_in_flight, lookups.begun) = (true, true, Instant::now());
+                is_first = true;
+                lookups.is_in_flight = true;
+                lookups.begun = Instant::now();
             }
             false
         });
         if is_first {
             let finish = move |result| sender.send_modify(|lookups| lookups.finish(result));
-            let (thread, fail) = (std::thread::Builder::new().name("lookup".to_owned()), finish.clone());
+            let thread = std::thread::Builder::new().name("lookup".to_owned());
+            let fail = finish.clone();
             if let Err(error) = thread.spawn(move || finish(lookup())) {
                 fail(Err(error));
             }
@@ -145,7 +152,8 @@ mod tests {
         for (staleness, deleted) in
             [(Staleness::PEER, 2), (Staleness::CLIENT, 0), (Staleness::CERTIFICATE, 0)]
         {
-            let (cache, staleness) = (Cache::new(), Staleness { patience: Duration::MAX, ..staleness });
+            let cache = Cache::new();
+            let staleness = Staleness { patience: Duration::MAX, ..staleness };
             for (result, expected) in results.into_iter().zip([0, 1, 2, 2, deleted, deleted, 3]) {
                 let found = cache.get("a", staleness, move || result.map_err(io::Error::from)).await;
                 assert_eq!(found.unwrap_or(0), expected);
@@ -157,7 +165,8 @@ mod tests {
     /// because each attempt began a new lookup.
     #[tokio::test]
     async fn a_slow_lookup_serves_later_callers_and_a_silent_one_blocks_none() {
-        let (cache, (respond, response)) = (Cache::new(), mpsc::channel());
+        let cache = Cache::new();
+        let (respond, response) = mpsc::channel();
         drop(cache.start("a", move || response.recv().map_err(io::Error::other)));
         let later = cache.get("a", Staleness::PEER, || Ok(0));
         let (found, ()) = tokio::join!(biased; later, async { respond.send(1).unwrap() });

@@ -69,7 +69,8 @@ async fn race<T, F: Future<Output = io::Result<T>>>(
     mut addresses: Vec<SocketAddr>,
     attempt: impl Fn(SocketAddr) -> F,
 ) -> io::Result<T> {
-    let (mut attempts, mut was_ipv4) = (FuturesUnordered::new(), None);
+    let mut attempts = FuturesUnordered::new();
+    let mut was_ipv4 = None;
     let mut failure = io::Error::other("the host has no address");
     loop {
         if !addresses.is_empty() {

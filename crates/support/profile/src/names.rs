@@ -48,7 +48,8 @@ fn functions(loader: &Loader, address: u64) -> Vec<Function> {
     if let Ok(mut frames) = loader.find_frames(address) {
         while let Ok(Some(frame)) = frames.next() {
             let name = frame.function.as_ref();
-            let (demangled, raw) = (name.map(|name| name.demangle()), name.map(|name| name.raw_name()));
+            let demangled = name.map(|name| name.demangle());
+            let raw = name.map(|name| name.raw_name());
             let text = |name: Option<Result<Cow<'_, str>, _>>| {
                 name.and_then(Result::ok).map(Cow::into_owned).unwrap_or_default()
             };

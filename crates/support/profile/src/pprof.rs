@@ -117,7 +117,8 @@ pub(crate) fn encode(samples: &Samples, started: SystemTime, took: Duration) -> 
     // The first text must be empty.
     tables.text("");
     let mut value_type = |kind, unit| ValueType { kind: tables.text(kind), unit: tables.text(unit) };
-    let (count, cpu) = (value_type("samples", "count"), value_type("cpu", "nanoseconds"));
+    let count = value_type("samples", "count");
+    let cpu = value_type("cpu", "nanoseconds");
     let period = i64::from(1_000_000_000 / FREQUENCY);
     let sample = |(stack, count): (&Vec<u64>, &i64)| Sample {
         location_id: stack.iter().map(|address| tables.location(*address)).collect(),
@@ -213,7 +214,8 @@ impl<'a> Tables<'a> {
 
     fn line(&mut self, function: &names::Function) -> Line {
         let name = self.text(&function.name);
-        let (system_name, filename) = (self.text(&function.system_name), self.text(&function.file));
+        let system_name = self.text(&function.system_name);
+        let filename = self.text(&function.file);
         let next = self.functions.len() as u64 + 1;
         let id = *self.function_ids.entry((name, filename)).or_insert(next);
         if id == next {

@@ -88,7 +88,8 @@ impl Drop for Sampler {
 /// Reads samples until an empty message.
 fn read(samples: &UnixDatagram) -> Samples {
     let (unwinder, files) = Unwinder::new();
-    let (mut stacks, mut message) = (HashMap::new(), vec![0; REGISTERS_BYTES + STACK_BYTES]);
+    let mut stacks = HashMap::new();
+    let mut message = vec![0; REGISTERS_BYTES + STACK_BYTES];
     while let Ok(length @ 1..) = samples.recv(&mut message) {
         let Some((registers, stack)) = message[..length].split_first_chunk::<REGISTERS_BYTES>() else {
             continue;
@@ -186,7 +187,8 @@ fn send(socket: c_int, mut registers: Registers) {
 fn is_readable(page: usize) -> bool {
     /// No such operation exists, so the call fails after the kernel has read the set of signals.
     const NO_OPERATION: c_int = -1;
-    let (set, old): (*const c_void, *const c_void) = (page as *const c_void, null());
+    let set: *const c_void = page as *const c_void;
+    let old: *const c_void = null();
     // SAFETY: the call changes nothing, and the kernel checks the address.
     unsafe {
         libc::syscall(libc::SYS_rt_sigprocmask, NO_OPERATION, set, old, size_of::<u64>());

@@ -24,7 +24,8 @@ pub(crate) struct Unwinder {
 impl Unwinder {
     /// Also returns the files with code. Those without tables are assumed to use frame pointers.
     pub(crate) fn new() -> (Self, Vec<CodeFile>) {
-        let (mut modules, mut files) = (UnwinderNative::new(), Vec::new());
+        let mut modules = UnwinderNative::new();
+        let mut files = Vec::new();
         let maps = std::fs::read_to_string("/proc/self/maps").unwrap_or_default();
         for (path, addresses, offset) in code(&maps) {
             if let Some((file, module)) = module(path, addresses, offset) {
@@ -76,8 +77,12 @@ fn code(maps: &str) -> Vec<(&str, Range<u64>, u64)> {
     for line in maps.lines() {
         let mut fields = line.splitn(6, ' ');
         let mut field = || fields.next().unwrap_or_default();
-        let (addresses, rights, offset, _, _, path) =
-            (field(), field(), field(), field(), field(), field().trim_start());
+        let addresses = field();
+        let rights = field();
+        let offset = field();
+        let _device = field();
+        let _inode = field();
+        let path = field().trim_start();
         let hex = |text| u64::from_str_radix(text, 16).unwrap_or_default();
         if let Some((start, end)) = addresses.split_once('-')
             && rights.contains('x')

@@ -42,7 +42,9 @@ fn lowest(read: impl Fn(&Path) -> String) -> Option<MemoryLimits> {
     let number = |path: &Path| read(path).trim().parse::<usize>().ok();
     let field = |path: &Path, name: &str| cgroup::field(&read(path), name);
     let machine = cgroup::machine_memory(&read(cgroup::MEMINFO.as_ref()));
-    let (mut max, mut high, groups) = (Vec::from_iter(machine), Vec::new(), read(cgroup::OWN.as_ref()));
+    let mut max = Vec::from_iter(machine);
+    let mut high = Vec::new();
+    let groups = read(cgroup::OWN.as_ref());
     for dir in cgroup::dirs(&groups, "") {
         max.extend(number(&dir.join("memory.max")));
         high.extend(number(&dir.join("memory.high")));

@@ -233,7 +233,8 @@ impl Port {
                 () = tokio::time::sleep(RETRY_INTERVAL), if !has_room => continue,
             };
             let (memory, end) = ConnectionMemory::new(total.clone());
-            let (port, stopping) = (Arc::clone(&port), stopping.clone());
+            let port = Arc::clone(&port);
+            let stopping = stopping.clone();
             let serving =
                 ServedConnection { port, answer: answer.clone(), stopping, memory: Arc::clone(&memory) };
             match accepted {
@@ -281,7 +282,8 @@ pub async fn metrics_during<T>(
     answer: impl Respond,
     work: impl Future<Output = T>,
 ) -> T {
-    let ((_running, stopping), port) = (watch::channel(false), Port::metrics());
+    let (_running, stopping) = watch::channel(false);
+    let port = Port::metrics();
     let mut open: Vec<_> = listeners.iter().map(|_| Connections::new(METRICS_MAX, true)).collect();
     let accepting = listeners
         .iter()
@@ -570,7 +572,8 @@ mod tests {
     /// Each of the last two calls blocks its thread until the other one runs.
     #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
     async fn calls_behind_a_long_one_run_in_parallel() {
-        let (left, right) = (std::sync::mpsc::channel(), std::sync::mpsc::channel());
+        let left = std::sync::mpsc::channel();
+        let right = std::sync::mpsc::channel();
         let ends = Arc::new(Mutex::new(vec![(left.0, right.1), (right.0, left.1)]));
         let answer = move |request: Request<Incoming>| {
             let ends = Arc::clone(&ends);
@@ -692,7 +695,8 @@ mod tests {
 
     #[tokio::test]
     async fn requests_have_the_address_and_an_id_that_is_unique_among_ports() {
-        let ((_running, stopping), total) = (watch::channel(false), MemoryLimit::default());
+        let (_running, stopping) = watch::channel(false);
+        let total = MemoryLimit::default();
         let answer = |request: Request<Incoming>| {
             let Origin { connection, address } = Origin::of(request.extensions());
             ready(Response::new(Full::<Bytes>::from(format!("{} {address:?}", connection.get()))))
@@ -733,8 +737,10 @@ mod tests {
     #[tokio::test]
     async fn a_probe_is_answered_if_the_wait_for_the_cluster_ends_meanwhile() {
         let (listener, address) = listen().await;
-        let (asked, ended) = (watch::Sender::new(false), watch::Sender::new(false));
-        let (mut is_asked, has_ended) = (asked.subscribe(), ended.subscribe());
+        let asked = watch::Sender::new(false);
+        let ended = watch::Sender::new(false);
+        let mut is_asked = asked.subscribe();
+        let has_ended = ended.subscribe();
         let answer = move |_: Request<Incoming>| {
             asked.send_replace(true);
             let mut has_ended = has_ended.clone();

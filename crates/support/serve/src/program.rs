@@ -12,7 +12,8 @@ use tokio::runtime::{Builder, Runtime};
 /// # Errors
 /// The runtime's file descriptors cannot be opened.
 pub fn program_runtime() -> io::Result<Runtime> {
-    let (budget, mut builder) = (ThreadBudget::of_process(), Builder::new_multi_thread());
+    let budget = ThreadBudget::of_process();
+    let mut builder = Builder::new_multi_thread();
     // tokio reads this variable itself.
     if std::env::var_os("TOKIO_WORKER_THREADS").is_none() {
         builder.worker_threads(budget.cores);
@@ -32,7 +33,8 @@ impl StartGuard {
     /// Adds a panic hook to the process.
     #[must_use]
     pub fn install() -> Self {
-        let (is_starting, report) = (Arc::new(AtomicBool::new(true)), std::panic::take_hook());
+        let is_starting = Arc::new(AtomicBool::new(true));
+        let report = std::panic::take_hook();
         let shared = Arc::clone(&is_starting);
         std::panic::set_hook(Box::new(move |panic| {
             report(panic);

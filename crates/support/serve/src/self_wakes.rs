@@ -79,7 +79,8 @@ mod tests {
     #[test]
     fn only_a_future_that_keeps_waking_itself_wakes_its_task() {
         for self_wakes in 0..2 * POLLS_MAX {
-            let (task, mut polls) = (Arc::new(CountingWaker(0.into())), 0);
+            let task = Arc::new(CountingWaker(0.into()));
+            let mut polls = 0;
             let future = pin!(poll_fn(|context| {
                 polls += 1;
                 if polls <= self_wakes {

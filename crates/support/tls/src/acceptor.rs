@@ -90,7 +90,8 @@ impl Acceptor {
     pub fn new(settings: Settings, side: Side) -> Result<Self> {
         settings.check()?;
         suites::warn_of_ignored(&settings.cipher_suites);
-        let (limit, verifies) = (settings.handshake_limit, settings.client_cert_auth);
+        let limit = settings.handshake_limit;
+        let verifies = settings.client_cert_auth;
         let revocations = Revocations::new(&settings, Usage::Client)?;
         let list = revocations.clone();
         let config =

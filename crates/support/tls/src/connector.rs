@@ -79,7 +79,8 @@ impl Connector {
 
     fn with_protocol(protocol: &'static [u8], settings: Settings) -> Result<Self> {
         settings.check()?;
-        let (server_name, limit) = (settings.server_name.clone(), settings.handshake_limit);
+        let server_name = settings.server_name.clone();
+        let limit = settings.handshake_limit;
         let mut files = Vec::new();
         if let Some(pair) = settings.client_pair() {
             files.extend([pair.cert.to_owned(), pair.key.to_owned()]);

@@ -86,7 +86,8 @@ fn lack(input: &str, text: &str) -> String {
 
 /// A certificate chain with its private key.
 pub(crate) fn certified_key(pair: Pair<'_>, provider: &CryptoProvider) -> Result<Arc<CertifiedKey>> {
-    let (certificates, key) = (certificates(pair.cert)?, private_key(pair.key)?);
+    let certificates = certificates(pair.cert)?;
+    let key = private_key(pair.key)?;
     // rustls compares the key with the first certificate, so it must be able to parse that certificate.
     let compatible = certificates.iter().map(|certificate| Compatible::of(certificate).der.into_owned());
     match CertifiedKey::from_der(compatible.collect(), key, provider) {

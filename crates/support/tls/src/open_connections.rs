@@ -83,7 +83,8 @@ impl OpenConnections {
         if watched.task.as_ref().is_none_or(JoinHandle::is_finished) {
             watched.task = Some(tokio::spawn(Arc::clone(self).check_while_open(trusted.clone())));
         }
-        let (chain, opened) = (chain.to_vec(), UnixTime::now());
+        let chain = chain.to_vec();
+        let opened = UnixTime::now();
         watched.connections.push(Connection { chain, serials, opened, trusted, end });
     }
 

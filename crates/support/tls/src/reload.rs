@@ -117,7 +117,8 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("number");
         fs::write(&path, "1").unwrap();
-        let (read, busy) = (path.clone(), Arc::new(AtomicBool::new(false)));
+        let read = path.clone();
+        let busy = Arc::new(AtomicBool::new(false));
         let is_busy = Arc::clone(&busy);
         let value = Reloaded::new(vec![path.clone()], move || match is_busy.load(Ordering::Relaxed) {
             true => Err(Error::File { path: read.clone(), source: io::Error::other("too many open files") }),

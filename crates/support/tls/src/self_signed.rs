@@ -28,7 +28,8 @@ pub fn self_signed(dir: &Path, hosts: &[String], years: u32) -> Result<Settings>
     if years == 0 {
         return Err(Error::settings("selfSignedCertValidity is invalid,it should be greater than 0"));
     }
-    let (cert, key) = (dir.join("cert.pem"), dir.join("key.pem"));
+    let cert = dir.join("cert.pem");
+    let key = dir.join("key.pem");
     if !(cert.exists() && key.exists()) {
         let failed = |path: &Path| {
             let path = path.to_owned();

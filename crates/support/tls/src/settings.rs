@@ -254,7 +254,10 @@ mod tests {
             "ClientKeyFile and ClientCertFile must both be present or both absent: key: k.pem, cert: ]"
         );
         assert_eq!(
-            refusal(|s| (s.min_version, s.max_version) = (Version::Tls13, Version::Tls12)),
+            refusal(|s| {
+                s.min_version = Version::Tls13;
+                s.max_version = Version::Tls12;
+            }),
             "min version (TLS1.3) is greater than max version (TLS1.2)"
         );
         assert_eq!(

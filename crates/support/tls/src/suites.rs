@@ -84,7 +84,10 @@ pub fn check_cipher_suites(names: &[String]) -> Result<()> {
     let mut offered = 0;
     for name in names {
         match meaning(name)? {
-            Meaning::Offered(_) => (for_tls12, offered) = (for_tls12 + 1, offered + 1),
+            Meaning::Offered(_) => {
+                for_tls12 += 1;
+                offered += 1;
+            }
             Meaning::NotOffered => for_tls12 += 1,
             Meaning::Tls13 => {}
         }

@@ -233,7 +233,8 @@ async fn the_configured_cipher_suite_is_used() {
 
 #[tokio::test]
 async fn a_server_certificate_of_another_ca_or_host_is_refused() {
-    let (ours, other) = (Authority::new(), Authority::new());
+    let ours = Authority::new();
+    let other = Authority::new();
     let (server, client) = meet(ours.server(), other.client()).await;
     assert!(client.unwrap_err().starts_with("tls: failed to verify certificate: x509:"));
     assert!(server.unwrap_err().starts_with("remote error: tls: "));
@@ -275,7 +276,8 @@ async fn a_wildcard_before_one_label_and_a_host_that_ends_in_a_number_are_valid(
 
 #[tokio::test]
 async fn a_client_must_present_a_certificate_of_a_trusted_ca() {
-    let (ours, other) = (Authority::new(), Authority::new());
+    let ours = Authority::new();
+    let other = Authority::new();
     let server = || Settings { trusted_ca_file: ours.ca(), ..ours.server() };
     let with = |files: Files| Settings { trusted_ca_file: ours.ca(), ..files.settings() };
 
@@ -344,7 +346,8 @@ async fn only_allowed_common_names_or_host_names_may_connect() {
 /// Regression: members dialed a revoked member, which then wrote through their tunnels.
 #[tokio::test]
 async fn a_server_is_refused_only_if_its_own_ca_has_revoked_it() {
-    let (ours, other) = (Authority::new(), Authority::named("the CA of clients"));
+    let ours = Authority::new();
+    let other = Authority::named("the CA of clients");
     let list = ours.path("crl");
     write(&list, ours.revoke(&[8]).der());
     let acceptor = Acceptor::new(ours.server(), Side::Client).unwrap();
@@ -399,7 +402,8 @@ async fn a_changed_revocation_list_ends_only_the_connections_that_it_lists() {
         let connector = Connector::new(settings("client", !is_checked_by_server)).unwrap();
         let (near, far) = duplex(64 * 1024);
         let (server, client) = tokio::join!(acceptor.accept(far, None), connector.connect("127.0.0.1", near));
-        let (mut server, mut client) = (server.unwrap(), client.unwrap());
+        let mut server = server.unwrap();
+        let mut client = client.unwrap();
         for harmless in [ours.revoke(&[0x80, 7]).der().to_vec(), b"nonsense".to_vec()] {
             write(&list, &harmless);
             tokio::time::sleep(Duration::from_secs(10)).await;
@@ -419,7 +423,8 @@ async fn a_changed_revocation_list_ends_only_the_connections_that_it_lists() {
 
 #[tokio::test]
 async fn replaced_files_are_used_at_the_next_handshake_unless_invalid() {
-    let (old, new) = (Authority::new(), Authority::new());
+    let old = Authority::new();
+    let new = Authority::new();
     let files = old.issue("server", "server", &["127.0.0.1"]);
     let acceptor = Acceptor::new(files.settings(), Side::Client).unwrap();
     let trusted = old.path("trusted.pem");
@@ -533,7 +538,8 @@ fn files_are_read_as_editors_save_them() {
     ];
     let authority = Authority::new();
     for save in editors {
-        let (files, list) = (authority.issue("a", "a", &[]), authority.path("list"));
+        let files = authority.issue("a", "a", &[]);
+        let list = authority.path("list");
         let [cert, key] = [&files.cert, &files.key].map(|path| save(&fs::read_to_string(path).unwrap()));
         write(&files.cert, &[cert, save(&authority.issuer.pem())].concat());
         write(&files.key, &key);

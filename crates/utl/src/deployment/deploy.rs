@@ -69,10 +69,12 @@ fn run(invocation: &Invocation) -> Result {
     let Some((path, names)) = parsed.positionals.split_first() else {
         return Err(Failure::bad_args("the first argument must be a directory of init, as in `deploy prod`"));
     };
-    let (limit, is_dry_run) = (hosts::wait_limit(parsed, WAIT)?, parsed.on("dry-run"));
+    let limit = hosts::wait_limit(parsed, WAIT)?;
+    let is_dry_run = parsed.on("dry-run");
     let package = parsed.get("package").map(Package::read).transpose()?;
     let directory = ClusterDirectory::open(&files::path(path), is_dry_run)?;
-    let (selected, path) = (selection(&directory, names)?, quoted(&directory.path));
+    let selected = selection(&directory, names)?;
+    let path = quoted(&directory.path);
     let waits = Waits { limit, directory: &path };
     if directory.members.iter().any(host_plan::has_request) {
         err_line(format!(
@@ -99,7 +101,8 @@ fn run(invocation: &Invocation) -> Result {
     restore::expect_none_pending(&hosts, &path)?;
     let census = Census::take(&hosts)?;
     let cluster_ids = hosts::cluster_ids(&hosts)?;
-    let (mut plans, mut newer) = (Vec::new(), Vec::new());
+    let mut plans = Vec::new();
+    let mut newer = Vec::new();
     for (index, host) in hosts.iter().enumerate().filter(|(_, host)| host.is_reached()) {
         let is_selected = selected.iter().any(|name| name == host.name());
         match HostPlan::survey(host, index, package.as_ref().filter(|_| is_selected), &cluster_ids) {
@@ -216,7 +219,8 @@ fn selection(directory: &ClusterDirectory, names: &[Vec<u8>]) -> Result<Vec<Stri
     let known = |name: &Vec<u8>| {
         let name = String::from_utf8_lossy(name);
         all.iter().find(|known| **known == name).cloned().ok_or_else(|| {
-            let (path, all) = (directory.path.display(), all.join(", "));
+            let path = directory.path.display();
+            let all = all.join(", ");
             Failure::bad_args(format!("{path} has no member {name:?}; its members are {all}"))
         })
     };

@@ -41,7 +41,8 @@ pub(super) fn connect(
     directory: &ClusterDirectory,
     excuse: impl Fn(&str) -> Option<String>,
 ) -> Result<Vec<ClusterHost>> {
-    let (mut hosts, mut password) = (Vec::new(), None);
+    let mut hosts = Vec::new();
+    let mut password = None;
     for member in &directory.members {
         match Host::connect(&member.name, &member.address, &mut password) {
             Ok(host) => {

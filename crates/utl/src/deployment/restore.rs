@@ -72,7 +72,8 @@ fn run(invocation: &Invocation) -> Result {
             "the only argument must be a directory of init, as in `restore prod --to-time 10m`",
         ));
     };
-    let (choice, cancels) = (Choice::parse(parsed)?, parsed.on("cancel"));
+    let choice = Choice::parse(parsed)?;
+    let cancels = parsed.on("cancel");
     let limit = hosts::wait_limit(parsed, if cancels { CANCEL_WAIT } else { WAIT })?;
     let directory = ClusterDirectory::open_for_restore(&files::path(path))?;
     let path = quoted(&directory.path);
@@ -87,7 +88,8 @@ fn run(invocation: &Invocation) -> Result {
         })
     })?;
     let restore = Restore { hosts: &hosts, parsed, waits: Waits { limit, directory: &path } };
-    let (census, last) = (Census::take(&hosts)?, RestoreRecord::newest(&hosts)?);
+    let census = Census::take(&hosts)?;
+    let last = RestoreRecord::newest(&hosts)?;
     census.warn_about_refusals(&hosts);
     if cancels {
         return restore.cancel(last, &census);
@@ -110,7 +112,8 @@ impl Restore<'_> {
     /// Fails unless the members would agree on the cluster that they bootstrap, and read the backup where it is written.
     fn check_settings(&self) -> Result {
         for host in self.hosts {
-            let (found, wanted) = (MEMBER.settings(host)?, env_file::values(&host.member.text(MEMBER.file)));
+            let found = MEMBER.settings(host)?;
+            let wanted = env_file::values(&host.member.text(MEMBER.file));
             if !wanted.contains_key("ETCD_BACKUP_LOCATION") {
                 return Err(Failure::error(format!("{} has no backup", self.waits.directory)));
             }
@@ -233,7 +236,8 @@ impl Restore<'_> {
             if pending.has_run(census) {
                 return Err(too_late(pending, self.waits.directory));
             } else if !moved.is_empty() {
-                let (moved, number) = (moved.join(", "), pending.number);
+                let moved = moved.join(", ");
+                let number = pending.number;
                 let text = format!(
                     "The data of {moved} is in member.before-restore-{number} already, and stays there."
                 );
@@ -281,7 +285,8 @@ fn done_already(record: &RestoreRecord) -> String {
 }
 
 fn too_late(record: &RestoreRecord, directory: &str) -> Failure {
-    let (point, command) = (&record.point, record.command(directory));
+    let point = &record.point;
+    let command = record.command(directory);
     Failure::error(format!("the members have restored {point} already. To finish, run `{command}`"))
 }
 

@@ -132,7 +132,9 @@ fn connect(mut addresses: Vec<String>) -> Result<Vec<Host>> {
     addresses.extend(addresses.is_empty().then(|| LOCAL.to_owned()));
     addresses.sort();
     addresses.dedup();
-    let (mut hosts, mut password, mut identities) = (Vec::new(), None, BTreeSet::new());
+    let mut hosts = Vec::new();
+    let mut password = None;
+    let mut identities = BTreeSet::new();
     for address in addresses {
         let host = Host::connect(&address, &address, &mut password)
             .map_err(|failure| with_advice(failure, LOST_HOST))?;
@@ -154,7 +156,8 @@ fn with_advice(failure: Failure, advice: &str) -> Failure {
 
 impl Switch<'_> {
     fn run(&self) -> Result {
-        let (target, states) = (self.target, self.examine()?);
+        let target = self.target;
+        let states = self.examine()?;
         let chosen = |is_chosen: &dyn Fn(&UnitState) -> bool| -> Vec<_> {
             self.members.iter().zip(&states).filter(|(_, state)| is_chosen(state)).collect()
         };
@@ -253,7 +256,8 @@ impl Switch<'_> {
         self.expect_no_conversion_since(&before)?;
         for (member, state) in self.members.iter().zip(&states) {
             let name = &state.report.member.own.name;
-            let (host, unit) = (member.host.name(), &member.unit);
+            let host = member.host.name();
+            let unit = &member.unit;
             report(match name.is_empty() {
                 true => format!("{host}: the member in {unit} is stopped, or does not respond yet"),
                 false => format!("{host} runs the member {name} in {unit}"),
@@ -326,7 +330,8 @@ impl Switch<'_> {
     }
 
     fn wait_for_target(&self) -> Result<Vec<UnitState>> {
-        let (mut states, mut held_since) = (Vec::new(), None);
+        let mut states = Vec::new();
+        let mut held_since = None;
         let waited = self.waits.poll(&self.target.to_string(), || {
             states = on_each(&self.members, MemberHost::running_state)?;
             // A member that was stopped has only now reported its identity.

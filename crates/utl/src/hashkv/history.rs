@@ -52,7 +52,9 @@ pub(super) fn hash(reader: &Reader<File>, asked: i64) -> Result<KvHash> {
     // Without a compaction all records count, and the first pass is not needed.
     let newest = if compacted < 0 { HashMap::new() } else { newest(reader, finished, revision)? };
     let seed = crc32c::crc32c(KEY);
-    let (mut kept, mut all, mut any_kept) = (seed, seed, compacted < 0);
+    let mut kept = seed;
+    let mut all = seed;
+    let mut any_kept = compacted < 0;
     each(reader, revision, |change| {
         let keep = compacted >= 0 && !change.tombstone && {
             let newest = newest.get(&change.fingerprint()?);

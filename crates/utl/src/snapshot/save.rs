@@ -33,7 +33,8 @@ async fn run(invocation: Invocation) -> Result {
     let [data_dir, file] = invocation.args() else {
         return Err(Failure::bad_args("snapshot save expects two arguments <data directory> <filename>"));
     };
-    let (data_dir, path) = (files::path(data_dir), files::output_path(file)?);
+    let data_dir = files::path(data_dir);
+    let path = files::output_path(file)?;
     let (session, parsed) = invocation.session()?;
     let mut log = LogOptions::default();
     log.wal_dir = parsed.get("wal-dir").filter(|dir| !dir.is_empty()).map(Into::into);

@@ -126,7 +126,8 @@ impl World {
 
     /// Calls the hub, which must not read the disk.
     pub(crate) fn in_memory<T>(&mut self, call: impl FnOnce(&mut Hub) -> T) -> T {
-        let (before, result) = (self.disk_reads(), call(&mut self.hub));
+        let before = self.disk_reads();
+        let result = call(&mut self.hub);
         assert_eq!(self.disk_reads(), before, "the hub has read the disk");
         result
     }

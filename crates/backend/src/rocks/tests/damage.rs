@@ -60,7 +60,8 @@ fn a_database_whose_creation_was_interrupted_is_completed() {
 #[test]
 fn an_empty_checkpoint_does_not_replace_the_data() {
     let dir = tempfile::tempdir().unwrap();
-    let (live, empty) = (replaced(dir.path()), tempfile::tempdir().unwrap());
+    let live = replaced(dir.path());
+    let empty = tempfile::tempdir().unwrap();
     open(&live).install(empty.path()).unwrap_err();
     assert_eq!(open(&live).get(Table::Rev, b"1").unwrap().unwrap(), "one");
 }

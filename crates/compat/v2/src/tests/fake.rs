@@ -218,7 +218,8 @@ impl Keyspace for Fake {
                 self.state().txn(request).encode_to_vec()
             }
             "/etcdserverpb.KV/Range" => {
-                let (mut state, request) = (self.state(), RangeRequest::decode(&*request).unwrap());
+                let mut state = self.state();
+                let request = RangeRequest::decode(&*request).unwrap();
                 let read = (request.revision, state.reserved.unwrap_or(0));
                 state.reads.push(read);
                 if request.revision != 0 && request.revision < state.compacted {
@@ -266,7 +267,8 @@ impl Member for Fake {
         from: i64,
     ) -> Result<BoxStream<'static, WatchResponse>, Refusal> {
         self.state().calls += 1;
-        let (fake, changed) = (self.clone(), self.state().changed.subscribe());
+        let fake = self.clone();
+        let changed = self.state().changed.subscribe();
         let events = unfold((fake, changed, from), async |(fake, mut changed, next)| {
             let compacted = fake.state().compacted;
             if next < compacted {

@@ -60,7 +60,8 @@ async fn each_way_of_a_change_gives_the_same_events() {
         ("/d/e/_h", "", &["set /d/e/_h", "delete /d"]),
         ("/d", "", &["delete /d", "delete /d"]),
     ] {
-        let (client, form) = (Client::default(), format!("stream=true&waitIndex=1&{form}"));
+        let client = Client::default();
+        let form = format!("stream=true&waitIndex=1&{form}");
         let live = tokio::spawn(client.watch(path, &form).await.take(expected.len()).collect::<Vec<_>>());
         for request in requests {
             yield_now().await;

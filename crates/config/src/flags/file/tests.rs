@@ -252,7 +252,8 @@ fn a_misplaced_key_that_would_restrict_nothing_more_is_ignored() {
 fn revocation_lists_and_the_common_names_of_clients_are_read() {
     let text = "client-crl-file: /a\npeer-crl-file: /b\nclient-transport-security: {allowed-cn: [c]}";
     let config = contents(text).unwrap().config;
-    let (client, peer) = (config.client_tls.settings, config.peer_tls.settings);
+    let client = config.client_tls.settings;
+    let peer = config.peer_tls.settings;
     assert_eq!((client.crl_file, peer.crl_file), (Some("/a".into()), Some("/b".into())));
     assert_eq!(client.allowed_cns, ["c"]);
 }

@@ -23,7 +23,8 @@ pub(super) static NEW_KEY: Command =
 async fn new_key(invocation: Invocation) -> Result {
     let (session, parsed) = super::begin(invocation, 1)?;
     let given = files::output_path(&parsed.positionals[0])?;
-    let (name, path) = (go::printable(&parsed.positionals[0]), fs::canonicalize(&given).unwrap_or(given));
+    let name = go::printable(&parsed.positionals[0]);
+    let path = fs::canonicalize(&given).unwrap_or(given);
     let failed = |error: std::io::Error| Failure::error(format!("{name}: {}", go::os_error(&error)));
     let part = PartFile::create(&path).await?;
     let old = match fs::read(&path) {

@@ -29,7 +29,8 @@ async fn list(invocation: Invocation) -> Result {
     let (session, parsed) = super::begin(invocation, 1)?;
     let location = super::location(&parsed)?;
     let catalog = Store::open(location)?.catalog().await?;
-    let (ranges, problems) = (catalog.ranges(), catalog.problems());
+    let ranges = catalog.ranges();
+    let problems = catalog.problems();
     let problems: Vec<String> = problems.iter().map(ToString::to_string).collect();
     if session.format() == Format::Json {
         let gaps = (0..ranges.len()).filter_map(|index| gap_before(&ranges, index));
@@ -44,8 +45,8 @@ async fn list(invocation: Invocation) -> Result {
         if let Some((from, to)) = gap_before(&ranges, index) {
             say(format!("{from} to {to}  gap"))?;
         }
-        let (times, snapshots) =
-            ([from, to].map(|point| times::format(point.time)), counted(snapshots, "snapshot"));
+        let times = [from, to].map(|point| times::format(point.time));
+        let snapshots = counted(snapshots, "snapshot");
         let revisions = format!("revisions {} to {}", from.revision, to.revision);
         say(format!(
             "{}  {revisions}  chain {}  {snapshots}  {}",
@@ -67,12 +68,15 @@ async fn list(invocation: Invocation) -> Result {
 
 /// The times between the earlier ranges and this one.
 fn gap_before(ranges: &[Range], index: usize) -> Option<(String, String)> {
-    let (from, to) = (ranges[..index].iter().map(|range| range.to.time).max()?, ranges[index].from.time);
+    let from = ranges[..index].iter().map(|range| range.to.time).max()?;
+    let to = ranges[index].from.time;
     (from < to).then(|| (times::format(from), times::format(to)))
 }
 
 fn range_json(range: &Range) -> Value {
-    let (from, to, cluster) = (point_json(&range.from), point_json(&range.to), range.from.chain.cluster);
+    let from = point_json(&range.from);
+    let to = point_json(&range.to);
+    let cluster = range.from.chain.cluster;
     json!({ "from": from, "to": to, "cluster_id": cluster, "snapshots": range.snapshots, "bytes": range.bytes })
 }
 
@@ -82,12 +86,16 @@ async fn verify(invocation: Invocation) -> Result {
     let found =
         super::with_progress(&backup, &mut Signals::listen()?, backup.verify(parsed.get("chain"))).await?;
     if session.format() == Format::Json {
-        let (objects, bytes, hashes) = (found.objects, found.bytes, found.hashes);
-        let (newest, problems) = (found.newest.as_ref().map(point_json), &found.problems);
+        let objects = found.objects;
+        let bytes = found.bytes;
+        let hashes = found.hashes;
+        let newest = found.newest.as_ref().map(point_json);
+        let problems = &found.problems;
         say(json!({ "objects": objects, "bytes": bytes, "hashes": hashes, "newest": newest, "problems": problems }).to_string())?;
     } else {
         found.problems.iter().try_for_each(|problem| say(crate::go::printable_lines(problem.as_bytes())))?;
-        let (objects, bytes) = (counted(found.objects, "object"), si(found.bytes));
+        let objects = counted(found.objects, "object");
+        let bytes = si(found.bytes);
         say(format!(
             "Checked {objects} ({bytes}), and compared {} with the source's",
             counted(found.hashes, "HashKV result")

@@ -33,7 +33,9 @@ pub(super) async fn note_existing(session: &Session, client: &Client, keys: &mut
 
 /// Notes the keys that were created after that revision and deleted again.
 pub(super) async fn note_deleted(session: &Session, client: &Client, keys: &mut KeyOptions) -> Result {
-    let (prefix, since, existed) = (&keys.prefix, keys.unchanged_since, RefCell::new(&mut keys.existed));
+    let prefix = &keys.prefix;
+    let since = keys.unchanged_since;
+    let existed = RefCell::new(&mut keys.existed);
     let until = current_revision(session, client, prefix, 0).await?;
     let read = async |compacted: i64| {
         let add = |_, key| _ = existed.borrow_mut().insert(key);

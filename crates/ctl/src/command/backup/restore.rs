@@ -92,7 +92,8 @@ fn time(text: &str) -> Result<i64> {
     let now = times::now();
     let time = times::parse(text, now).map_err(|error| Failure::bad_args(format!("--to-time: {error}")))?;
     if time > now + times::SKEW_MILLIS {
-        let (time, ahead) = (times::format(time), span(time - now));
+        let ahead = span(time - now);
+        let time = times::format(time);
         return Err(Failure::bad_args(format!(
             "--to-time is {time}, {ahead} in the future; a time without a zone is UTC"
         )));
@@ -108,7 +109,8 @@ fn span(millis: i64) -> go::Duration {
 
 async fn restore(backup: &Backup, options: &RestoreOptions, signals: &mut Signals) -> Result<Restored> {
     let restored = with_progress(backup, signals, Box::pin(backup.restore(options))).await?;
-    let (revision, highest) = (restored.point().revision, restored.highest_revision());
+    let revision = restored.point().revision;
+    let highest = restored.highest_revision();
     if options.target == Target::Latest && options.chain.is_none() && highest > revision {
         err_line(format!(
             "Warning: the newest state has revision {revision}, but an earlier chain reaches {highest}. If the cluster \
@@ -127,14 +129,17 @@ async fn restore(backup: &Backup, options: &RestoreOptions, signals: &mut Signal
 
 async fn export(invocation: Invocation) -> Result {
     let (session, parsed) = super::begin(invocation, 2)?;
-    let (options, path) = (options(&parsed)?, files::output_path(&parsed.positionals[1])?);
+    let options = options(&parsed)?;
+    let path = files::output_path(&parsed.positionals[1])?;
     let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
     check_destination(&parsed, &path, directory)?;
     let (_temporary, backup) = super::open(&parsed, directory.to_owned())?;
     let part = PartFile::create(&path).await?;
     let mut signals = Signals::listen()?;
     let restored = restore(&backup, &options, &mut signals).await?;
-    let (point, keys, stale_users) = (restored.point(), restored.keys(), restored.stale_users());
+    let point = restored.point();
+    let keys = restored.keys();
+    let stale_users = restored.stale_users();
     let bump = restored.highest_revision().saturating_sub(point.revision).saturating_add(BUMP_MARGIN);
     let bump = bump.max(restored.revisions_behind_clock());
     let bytes = with_progress(&backup, &mut signals, restored.write(part.file().try_clone()?)).await?;
@@ -223,7 +228,8 @@ async fn restore_keys(invocation: Invocation) -> Result {
     }
 
     let is_json = session.format() == Format::Json;
-    let (mut counts, mut listed) = (BTreeMap::<KeyOutcome, u64>::new(), Vec::new());
+    let mut counts = BTreeMap::<KeyOutcome, u64>::new();
+    let mut listed = Vec::new();
     let mut shown = Progress::new();
     let mut report = |key: &[u8], outcome| {
         *counts.entry(outcome).or_default() += 1;
@@ -251,7 +257,8 @@ async fn restore_keys(invocation: Invocation) -> Result {
     shown.hide();
 
     let count = |outcome| counts.get(&outcome).copied().unwrap_or(0);
-    let (point, unchanged) = (restored.point(), count(KeyOutcome::Unchanged));
+    let point = restored.point();
+    let unchanged = count(KeyOutcome::Unchanged);
     let command = |yes: &str| {
         let flags =
             format!("--to-revision {} --chain {} --unchanged-since {seen}{yes}", point.revision, point.chain);

@@ -39,7 +39,8 @@ pub(super) static RUN: Command = Command::new(
 async fn run(invocation: Invocation) -> Result {
     let (session, parsed) = super::begin(invocation, 1)?;
     let options = options(&parsed)?;
-    let (keys, store) = (super::keys(&parsed)?, Store::create(super::location(&parsed)?)?);
+    let keys = super::keys(&parsed)?;
+    let store = Store::create(super::location(&parsed)?)?;
     let place = store.directory().map(|path| format!("the directory {}", path.display()));
     let backup = Backup::new(store, keys, super::temp_dir(&parsed, std::env::temp_dir()));
     let monitor = Arc::new(Monitor::new(log));
@@ -78,7 +79,8 @@ fn options(parsed: &Parsed) -> Result<RunOptions> {
         duration => Ok(duration),
     };
     let mut options = RunOptions::default();
-    (options.interval, options.snapshot_interval) = (positive("interval")?, positive("snapshot-interval")?);
+    options.interval = positive("interval")?;
+    options.snapshot_interval = positive("snapshot-interval")?;
     options.retention = Some(duration("retention")?).filter(|retention| !retention.is_zero());
     options.inherit_retention = !parsed.is_set("retention");
     let size = value("spool-size");
@@ -89,6 +91,7 @@ fn options(parsed: &Parsed) -> Result<RunOptions> {
 }
 
 fn log(level: Level, message: &str) {
-    let (level, now) = (if level == Level::Warn { "warn" } else { "info" }, times::format(times::now()));
+    let level = if level == Level::Warn { "warn" } else { "info" };
+    let now = times::format(times::now());
     err_line(format!("{{\"level\":\"{level}\",\"ts\":\"{now}\",\"msg\":{}}}", json_string(message)));
 }

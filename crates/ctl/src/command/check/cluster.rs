@@ -136,7 +136,8 @@ async fn run(invocation: Invocation) -> Result {
 /// A login is a write, so it may hang just when the diagnosis is needed. The metrics need none, and are read meanwhile.
 /// Also returns whether the report rests on them alone.
 async fn examine(globals: &Globals) -> Result<(CheckClusterResponse, bool)> {
-    let (logs_in, endpoints) = (globals.credentials()?.is_some(), globals.endpoints().await?.join(","));
+    let logs_in = globals.credentials()?.is_some();
+    let endpoints = globals.endpoints().await?.join(",");
     let deadline = Instant::now() + TIMEOUT.max(globals.command_timeout());
     let asking = async {
         // A report or an error ends the wait for the metrics.
@@ -212,7 +213,8 @@ fn text(report: &CheckClusterResponse, is_backup_unreadable: bool) -> String {
         [] => format!("[{checks}] {text}"),
         _ => format!("[{checks}] {}: {text}", members.join(", ")),
     };
-    let (mut text, mut unchecked) = (String::new(), Vec::<(String, &Finding)>::new());
+    let mut text = String::new();
+    let mut unchecked = Vec::<(String, &Finding)>::new();
     for finding in &report.findings {
         let has_same_cause = |(_, first): &&mut (_, &Finding)| {
             (&first.members, &first.text) == (&finding.members, &finding.text)
@@ -272,10 +274,14 @@ mod tests {
         for (severity, check) in
             [(Severity::Warning, "lag"), (Severity::Unchecked, "cpu"), (Severity::Unchecked, "disk")]
         {
-            let mut finding = Finding::default();
-            (finding.severity, finding.check) = (severity.into(), check.into());
-            (finding.members, finding.text, finding.action) =
-                (vec!["a\x1b\nb".into()], "text".into(), "Act.".into());
+            let finding = Finding {
+                severity: severity.into(),
+                check: check.into(),
+                members: vec!["a\x1b\nb".into()],
+                text: "text".into(),
+                action: "Act.".into(),
+                ..Finding::default()
+            };
             report.findings.push(finding);
         }
         let expected = r"WARNING    [lag] a\x1b\nb: text

@@ -39,7 +39,8 @@ async fn watch(
     is_expected: bool,
     found: &mut Result<BackupFacts, String>,
 ) -> Result<(), String> {
-    let (end, unreadable) = (Instant::now() + TIMEOUT, "the cluster's revision is unknown");
+    let end = Instant::now() + TIMEOUT;
+    let unreadable = "the cluster's revision is unknown";
     *found = Err(format!("{unreadable}, because a read has timed out"));
     let options = async { globals.own_options(globals.endpoints().await?) }.await.map_err(|_| unreadable)?;
     let client = Client::connect(options).await.map_err(|error| format!("{unreadable}: {error}"))?;

@@ -174,7 +174,8 @@ fn describe_restarts<'a>(member: &mut SurveyedMember, scrapes: impl Iterator<Ite
 
 /// `is_open` says that the member has served this client over TLS without a certificate.
 fn describe_listeners(listed: &Member, member: &mut SurveyedMember, is_open: bool) {
-    let (client_urls, peer_urls) = (listed.client_ur_ls.clone(), listed.peer_ur_ls.clone());
+    let client_urls = listed.client_ur_ls.clone();
+    let peer_urls = listed.peer_ur_ls.clone();
     member.facts.reload_errors = Some(Vec::new());
     if client_urls.iter().chain(&peer_urls).any(|url| url.contains("s://")) {
         member.gaps.insert(
@@ -242,7 +243,8 @@ pub(super) fn alarm(error: &str) -> Option<AlarmMember> {
 
 impl Probe {
     async fn run(globals: &Globals, client: Option<&Client>, url: String) -> Self {
-        let (second, mut details) = (Instant::now() + WINDOW, ServerDetails::default());
+        let second = Instant::now() + WINDOW;
+        let mut details = ServerDetails::default();
         let statuses = async {
             let client = client.ok_or("there is no login")?;
             let (client, before) = in_time(async {
@@ -294,12 +296,13 @@ impl Probe {
 
     /// `newest` is the last entry that any member had applied at the first reading.
     fn describe(&self, member: &mut SurveyedMember, newest: f64) {
-        (member.facts.now, member.lag) = (now(), self.applied(1).map(|applied| newest - applied));
+        member.facts.now = now();
+        member.lag = self.applied(1).map(|applied| newest - applied);
         member.clock = self.clock.filter(|_| self.scrapes.is_ok());
         member.facts.certificates = Some(Certificate::list(self.certificates.clone(), "--cert-file", ""));
         if let Ok([_, status]) = &self.statuses {
-            (member.version, member.facts.leader) =
-                (Some(format!("etcd {}", status.version)), Some(status.leader));
+            member.version = Some(format!("etcd {}", status.version));
+            member.facts.leader = Some(status.leader);
             let quota = Share { used: status.db_size as f64, limit: status.db_size_quota as f64 };
             member.facts.quota = (status.db_size_quota != 0).then_some(quota);
         }

@@ -72,8 +72,8 @@ async fn rejecting_tokens(
     issuer: Option<String>,
     urls: impl Iterator<Item = &String>,
 ) -> Option<Vec<String>> {
-    let ((name, password), options) =
-        (globals.credentials().ok()??, globals.anonymous_options(vec![issuer?]).ok()?);
+    let (name, password) = globals.credentials().ok()??;
+    let options = globals.anonymous_options(vec![issuer?]).ok()?;
     let mut auth = AuthClient::new(Client::connect(options.clone()).await.ok()?.transport());
     let token = auth.authenticate(AuthenticateRequest { name, password }).await.ok()?.into_inner().token;
     let rejects = async |url: &String| {
@@ -102,7 +102,8 @@ async fn visit_all(globals: &Globals, urls: Vec<String>, is_given: bool) -> Resu
 }
 
 async fn visit(globals: &Globals, options: &ConnectOptions, url: String, is_given: bool) -> Visit {
-    let (deadline, mut details) = (Instant::now() + TIMEOUT, ServerDetails::default());
+    let deadline = Instant::now() + TIMEOUT;
+    let mut details = ServerDetails::default();
     let asking = async {
         let connecting = Box::pin(identify(options.clone().with_endpoints([&url]), deadline));
         // The client retries a closed port until the deadline, and keeps the error to itself.

@@ -19,7 +19,8 @@ const ATOMIC_BYTES_MAX: usize = 16 << 20;
 /// Returns whether the import was atomic.
 pub(super) async fn apply(plan: &mut ImportPlan<'_>) -> Result<bool> {
     let total = plan.changes();
-    let (mut signals, mut written) = (Signals::listen()?, 0);
+    let mut signals = Signals::listen()?;
+    let mut written = 0;
     let outcome = tokio::select! {
         outcome = write_all(plan, total, &mut written) => outcome,
         () = signals.next() => Err(Failure::interrupted("interrupted")),
@@ -46,10 +47,12 @@ async fn write_all(plan: &mut ImportPlan<'_>, total: u64, written: &mut u64) -> 
     err_line(format!(
         "The {total} changes do not fit one transaction, so this import is not atomic. If it stops, run it again."
     ));
-    let (mut changes, mut shown) = (first.into_iter().map(Ok).chain(changes).peekable(), Progress::new());
+    let mut changes = first.into_iter().map(Ok).chain(changes).peekable();
+    let mut shown = Progress::new();
     while changes.peek().is_some() {
         let batch = take_batch(&mut changes, BATCH)?;
-        let (mut rest, mut count) = (&batch[..], batch.len());
+        let mut rest = &batch[..];
+        let mut count = batch.len();
         while let Some(part) = rest.chunks(count).next() {
             if write(session, client, part).await? {
                 rest = &rest[part.len()..];
@@ -87,7 +90,8 @@ fn refused(change: &SpooledKey, error: client::Error) -> Failure {
     if !is_too_large(&error) {
         return error.into();
     }
-    let (key, bytes) = (quote(&change.key), change.value.as_ref().map_or(0, Vec::len));
+    let key = quote(&change.key);
+    let bytes = change.value.as_ref().map_or(0, Vec::len);
     let owner = if error.to_string().contains("trying to send") { "this client" } else { "the cluster" };
     Failure::invalid_input(format!(
         "{key} with its {bytes} bytes exceeds {owner}'s --max-request-bytes: {error}"

@@ -173,8 +173,11 @@ mod tests {
         }
         keys.extend(["p/..marker", "p/a/..marker", "p/a/..value"].map(Vec::from));
         keys.sort();
-        let (dir, mut paths, mut found) = (tempfile::tempdir().unwrap(), KeyPaths::new(b"p"), Vec::new());
-        let (root, spare) = (dir.path().join("keys"), dir.path().join("spare"));
+        let dir = tempfile::tempdir().unwrap();
+        let mut paths = KeyPaths::new(b"p");
+        let mut found = Vec::new();
+        let root = dir.path().join("keys");
+        let spare = dir.path().join("spare");
         keys.retain(|key| {
             let Ok(path) = paths.next(key) else { return false };
             assert!(

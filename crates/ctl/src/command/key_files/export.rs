@@ -58,7 +58,8 @@ async fn run(invocation: Invocation) -> Result {
     };
     let (session, parsed) = invocation.session()?;
     is_json(&session, "export")?;
-    let (client, mut revision) = (session.connect().await?, parsed.int("rev"));
+    let client = session.connect().await?;
+    let mut revision = parsed.int("rev");
     let first = session.within(client.get(prefix.clone()).prefix().revision(revision).count_only()).await?;
     if revision <= 0 {
         revision = first.header.map_or(0, |header| header.revision);
@@ -86,7 +87,8 @@ impl Export<'_> {
     /// Passes each page of keys without a lease to `visit`, and counts them.
     async fn scan(&mut self, mut visit: impl FnMut(&[KeyValue]) -> Result) -> Result {
         let mut pages = pages_of(self.client, self.prefix, self.revision);
-        (self.exported, self.leased) = (0, 0);
+        self.exported = 0;
+        self.leased = 0;
         while let Some(mut page) = next_page(self.session, self.client, &mut pages).await? {
             self.leased += page.extract_if(.., |kv| kv.lease != 0).count() as u64;
             self.exported += page.len() as u64;
@@ -118,7 +120,8 @@ impl Export<'_> {
         let parent = dir.with_file_name(".");
         let scratch = fs::create_dir_all(dir.with_file_name("")).and_then(|()| ScratchDir::create(&parent));
         let scratch = scratch.map_err(file_error(dir))?;
-        let (root, mut paths) = (scratch.path().join("keys"), KeyPaths::new(self.prefix));
+        let root = scratch.path().join("keys");
+        let mut paths = KeyPaths::new(self.prefix);
         // Values may be secrets.
         fs::DirBuilder::new().mode(0o700).create(&root).map_err(file_error(dir))?;
         let spare = scratch.path().join("spare");
@@ -131,7 +134,8 @@ impl Export<'_> {
     }
 
     async fn check_paths(&mut self) -> Result {
-        let (mut paths, mut unfit) = (KeyPaths::new(self.prefix), 0);
+        let mut paths = KeyPaths::new(self.prefix);
+        let mut unfit = 0;
         let check = |page: &[KeyValue]| {
             for (kv, why) in page.iter().filter_map(|kv| Some((kv, paths.next(&kv.key).err()?))) {
                 err_line(format!("{} cannot be a file: {why}", quote(&kv.key)));

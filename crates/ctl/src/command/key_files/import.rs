@@ -55,14 +55,17 @@ async fn run(invocation: Invocation) -> Result {
     };
     let source = crate::files::path(source);
     let (session, parsed) = invocation.session()?;
-    let (is_json, is_dry, prunes) = (is_json(&session, "import")?, parsed.on("dry-run"), parsed.on("prune"));
+    let is_json = is_json(&session, "import")?;
+    let is_dry = parsed.on("dry-run");
+    let prunes = parsed.on("prune");
     let prefix = prefix(&parsed, prunes)?;
     let (mut input, summary) = read(&source, prefix.as_deref())?;
     let any_key = validate(&mut input, &summary, prunes)?;
     let client = session.connect().await?;
     let mut plan = ImportPlan::new(&session, &client, any_key).await?;
-    (plan.shows_diff, plan.is_directory, plan.lacks_values) =
-        (is_dry && !is_json, source.is_dir(), summary.lacks_values);
+    plan.shows_diff = is_dry && !is_json;
+    plan.is_directory = source.is_dir();
+    plan.lacks_values = summary.lacks_values;
     plan.add_puts(&mut input).await?;
     if let Some(prefix) = summary.prefix.filter(|_| prunes) {
         plan.add_deletes(&mut input, &prefix).await?;
@@ -136,7 +139,8 @@ fn read(source: &Path, prefix: Option<&[u8]>) -> Result<(Spool, InputSummary)> {
 
 /// Returns a key of the input, if it has any.
 fn validate(input: &mut Spool, summary: &InputSummary, prunes: bool) -> Result<Option<Vec<u8>>> {
-    let (prefix, mut last) = (summary.prefix.as_deref().unwrap_or_default(), None);
+    let prefix = summary.prefix.as_deref().unwrap_or_default();
+    let mut last = None;
     for entry in input.sorted() {
         let key = entry?.key;
         if !key.starts_with(prefix) {

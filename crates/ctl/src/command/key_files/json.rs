@@ -126,7 +126,10 @@ impl<'de> Visitor<'de> for DocumentVisitor<'_> {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<InputSummary, A::Error> {
-        let (mut summary, mut is_known, mut listed, mut count) = (InputSummary::default(), false, 0, 0);
+        let mut summary = InputSummary::default();
+        let mut is_known = false;
+        let mut listed = 0;
+        let mut count = 0;
         while let Some(name) = map.next_key::<String>()? {
             // `get` omits `kvs` if there are none.
             is_known |= matches!(&*name, "keys" | "kvs" | "header");

@@ -65,7 +65,8 @@ impl<'a> ImportPlan<'a> {
     }
 
     pub(super) async fn add_puts(&mut self, input: &mut Spool) -> Result {
-        let (mut input, mut edited) = (input.sorted().peekable(), None);
+        let mut input = input.sorted().peekable();
+        let mut edited = None;
         while input.peek().is_some() {
             let batch = take_batch(&mut input, BATCH)?;
             let stored =
@@ -104,7 +105,8 @@ impl<'a> ImportPlan<'a> {
     }
 
     pub(super) async fn add_deletes(&mut self, input: &mut Spool, prefix: &[u8]) -> Result {
-        let (mut input, mut pages) = (input.sorted(), pages_of(self.client, prefix, self.revision));
+        let mut input = input.sorted();
+        let mut pages = pages_of(self.client, prefix, self.revision);
         let mut wanted = input.next().transpose()?;
         while let Some(page) = next_page(self.session, self.client, &mut pages).await? {
             for old in page {
@@ -207,7 +209,9 @@ pub(super) async fn look_up(
     keys: &[SpooledKey],
     revision: i64,
 ) -> client::Result<Vec<Option<KeyValue>>> {
-    let (mut found, mut rest, mut count) = (Vec::new(), keys, keys.len());
+    let mut found = Vec::new();
+    let mut rest = keys;
+    let mut count = keys.len();
     while let Some(part) = rest.chunks(count.max(1)).next() {
         let gets = part.iter().map(|one| Get::new(one.key.clone()).revision(revision));
         match session.within(client.txn(Txn::new().then(gets))).await {

@@ -73,7 +73,8 @@ impl Spool {
             let mut reader = BufReader::new(FileRange(file, range.clone()));
             runs.push(Box::new(std::iter::from_fn(move || read(&mut reader).transpose())));
         }
-        let (mut heads, mut unread) = (BinaryHeap::new(), Vec::from_iter(0..runs.len()));
+        let mut heads = BinaryHeap::new();
+        let mut unread = Vec::from_iter(0..runs.len());
         std::iter::from_fn(move || {
             for run in unread.drain(..) {
                 match runs[run].next().transpose() {
@@ -104,8 +105,8 @@ fn read(reader: &mut BufReader<FileRange<'_>>) -> io::Result<Option<SpooledKey>>
         let mut bytes = vec![0; usize::try_from(length).map_err(io::Error::other)?];
         reader.read_exact(&mut bytes).map(|()| bytes)
     };
-    let (key, value) =
-        (part(key_length)?, (value_length != u64::MAX).then(|| part(value_length)).transpose()?);
+    let key = part(key_length)?;
+    let value = (value_length != u64::MAX).then(|| part(value_length)).transpose()?;
     Ok(Some(SpooledKey { key, value, mod_revision: mod_revision.cast_signed() }))
 }
 
@@ -126,7 +127,8 @@ pub(super) fn take_batch(
     keys: &mut std::iter::Peekable<impl Iterator<Item = Result<SpooledKey>>>,
     (count_max, weight_max): (usize, usize),
 ) -> Result<Vec<SpooledKey>> {
-    let (mut batch, mut weight) = (Vec::new(), 0);
+    let mut batch = Vec::new();
+    let mut weight = 0;
     while let Some(key) = keys.next_if(|key| {
         weight += key.as_ref().map_or(0, SpooledKey::weight);
         batch.is_empty() || batch.len() < count_max && weight <= weight_max
@@ -142,7 +144,8 @@ mod tests {
 
     #[test]
     fn keys_come_back_sorted_from_any_number_of_runs() {
-        let (mut spool, mut expected) = (Spool::default(), Vec::new());
+        let mut spool = Spool::default();
+        let mut expected = Vec::new();
         for number in 0..=255_u8 {
             let value = (number % 3 > 0).then(|| vec![number; usize::from(number % 7)]);
             expected.push(SpooledKey {

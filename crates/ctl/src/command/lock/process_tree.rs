@@ -97,7 +97,8 @@ impl ProcessTree {
         let kill_time = Instant::now() + TERM_TIMEOUT;
         loop {
             sleep(POLL_INTERVAL).await;
-            let (running, now) = (self.running(), Instant::now());
+            let running = self.running();
+            let now = Instant::now();
             if now >= kill_time {
                 send(&running, Signal::KILL);
             }

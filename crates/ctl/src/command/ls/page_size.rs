@@ -42,11 +42,16 @@ mod tests {
     /// The cost of listing prefixes of these sizes, in percent of the cost of returning all keys.
     fn cost(sizes: &[usize], is_etcd: bool) -> usize {
         let total: usize = sizes.iter().sum();
-        let (mut sizes, mut remaining, mut limit, mut cost) = (sizes.iter(), total, SMALL, 0);
+        let mut sizes = sizes.iter();
+        let mut remaining = total;
+        let mut limit = SMALL;
+        let mut cost = 0;
         while remaining > 0 {
-            let (mut passed, mut last_keys) = (0, 0);
+            let mut passed = 0;
+            let mut last_keys = 0;
             while let Some(size) = (passed < limit).then(|| sizes.next()).flatten() {
-                (passed, last_keys) = (passed + size, *size);
+                passed += size;
+                last_keys = *size;
             }
             let counted = if is_etcd { remaining + last_keys } else { 0 };
             cost += REQUESTS_COST + limit.min(remaining) + counted / COUNTED_PER_RETURNED;

@@ -32,7 +32,8 @@ async fn shrink(invocation: Invocation) -> Result {
     if invocation.args().len() != 2 {
         return Err(Failure::bad_args("member shrink expects the arguments <old list> <new list>"));
     }
-    let (old, new) = (invocation.text(0), invocation.text(1));
+    let old = invocation.text(0);
+    let new = invocation.text(1);
     let (kept, dropped): (Vec<_>, Vec<_>) =
         pairs(&old).partition(|(name, url)| pairs(&new).any(|new| new.0 == *name || new.1 == *url));
     if kept.is_empty() {

@@ -100,12 +100,14 @@ async fn create_all<'a>(
     deletion: &'a Deletion,
 ) -> (UndeleteReport<'a>, Option<client::Error>) {
     let mut report = UndeleteReport { deletion, restored: 0, left_out: Vec::new() };
-    let (has_failed, mut first_error) = (Cell::new(false), None);
+    let has_failed = Cell::new(false);
+    let mut first_error = None;
     let mut results = stream::iter(deletion.keys.keys())
         .take_while(|_| ready(!has_failed.get()))
         .map(|key| async move { (key, create(session, client, key, deletion).await) })
         .buffered(IN_FLIGHT);
-    let (mut shown, total) = (Progress::new(), deletion.keys.len());
+    let mut shown = Progress::new();
+    let total = deletion.keys.len();
     while let Some((key, result)) = results.next().await {
         match result {
             Ok(None) => report.restored += 1,
@@ -153,7 +155,9 @@ impl UndeleteReport<'_> {
     }
 
     fn print(&self, format: Format, is_since: bool) -> Result {
-        let (revision, deleted, restored) = (self.deletion.revision, self.deletion.keys.len(), self.restored);
+        let revision = self.deletion.revision;
+        let deleted = self.deletion.keys.len();
+        let restored = self.restored;
         let mut others: Vec<_> = self.deletion.others.iter().collect();
         others.sort_by_key(|(_, revision)| -**revision);
         if format == Format::Json {

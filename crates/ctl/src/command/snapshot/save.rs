@@ -84,7 +84,8 @@ async fn save(client: &Client, path: &Path) -> Result<String> {
 async fn receive(client: &Client, mut file: &File) -> Result<(u64, String)> {
     let mut waiting = Some(ElapsedTime::show("waiting while the member measures the snapshot"));
     let mut pieces = client.snapshot().await.map_err(refused)?;
-    let (mut bytes, mut version) = (0, String::new());
+    let mut bytes = 0;
+    let mut version = String::new();
     let mut progress = Progress::logged("receiving the snapshot");
     while let Some(piece) = pieces.next().await.map_err(refused)? {
         drop(waiting.take());

@@ -70,7 +70,8 @@ impl Screen {
     }
 
     fn line(self, figures: &[impl AsRef<str>], name: &str) -> String {
-        let (mut line, mut needed) = (String::new(), NAME_COLUMNS_MIN);
+        let mut line = String::new();
+        let mut needed = NAME_COLUMNS_MIN;
         for (figure, title) in figures.iter().zip(TITLES) {
             needed += title.len() + 2;
             if needed <= self.columns {
@@ -88,8 +89,8 @@ pub(super) fn shorten(text: &str, columns: usize) -> String {
     }
     let ellipsis = &ELLIPSIS[..columns.min(ELLIPSIS.len())];
     let room = columns - ellipsis.len();
-    let (start, end) =
-        (bytes_within(text.chars(), room / 3), bytes_within(text.chars().rev(), room - room / 3));
+    let start = bytes_within(text.chars(), room / 3);
+    let end = bytes_within(text.chars().rev(), room - room / 3);
     [&text[..start], ellipsis, &text[text.len() - end..]].concat()
 }
 

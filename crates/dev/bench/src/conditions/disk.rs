@@ -37,7 +37,8 @@ fn with_slow_calls<T: Send>(
     delay: &Delay,
     work: impl FnOnce() -> io::Result<T> + Send,
 ) -> io::Result<T> {
-    let ((sender, receiver), delay) = (mpsc::channel(), delay.clone());
+    let (sender, receiver) = mpsc::channel();
+    let delay = delay.clone();
     // This thread must not have the filter itself, because it ends when no thread has the filter any more.
     thread::spawn(move || receiver.iter().for_each(|calls| delay_calls(&calls, &delay)));
     let filtered = move || {

@@ -10,7 +10,8 @@ use super::{Delay, hold, median};
 
 /// Passes the connections to a new loopback port on to `target`, until this process ends. Returns the address of the port.
 pub(crate) fn relay(target: SocketAddr, delay: &Delay) -> io::Result<SocketAddr> {
-    let (listener, delay) = (TcpListener::bind("127.0.0.1:0")?, delay.clone());
+    let listener = TcpListener::bind("127.0.0.1:0")?;
+    let delay = delay.clone();
     let address = listener.local_addr()?;
     thread::spawn(move || {
         for caller in listener.incoming().flatten() {
@@ -24,14 +25,17 @@ pub(crate) fn relay(target: SocketAddr, delay: &Delay) -> io::Result<SocketAddr>
 fn join(one: &TcpStream, other: &TcpStream, delay: &Delay) -> io::Result<()> {
     for (from, to) in [(one, other), (other, one)] {
         to.set_nodelay(true)?;
-        let (from, to, delay) = (from.try_clone()?, to.try_clone()?, delay.clone());
+        let from = from.try_clone()?;
+        let to = to.try_clone()?;
+        let delay = delay.clone();
         thread::spawn(move || pass(&from, &to, &delay));
     }
     Ok(())
 }
 
 fn pass(mut from: &TcpStream, mut to: &TcpStream, delay: &Delay) {
-    let (source, mut buffer) = (from.as_fd(), vec![0; 1 << 18]);
+    let source = from.as_fd();
+    let mut buffer = vec![0; 1 << 18];
     let take = |_| from.read(&mut buffer).ok().filter(|read| *read > 0).map(|read| buffer[..read].to_vec());
     hold(source, delay, take, |bytes| to.write_all(&bytes).is_ok());
     // This fails if the connection is closed already.
@@ -57,7 +61,8 @@ mod tests {
 
     #[test]
     fn all_bytes_arrive_in_order_before_the_end_of_the_connection() {
-        let (listener, delay) = (TcpListener::bind("127.0.0.1:0").unwrap(), Delay::default());
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let delay = Delay::default();
         delay.set(Duration::from_millis(5));
         let mut caller = TcpStream::connect(relay(listener.local_addr().unwrap(), &delay).unwrap()).unwrap();
         let sent: Vec<u8> = (0..1_000_000_u32).flat_map(u32::to_le_bytes).collect();

@@ -106,7 +106,8 @@ impl Admin {
 
     /// Adds a user, and a role with the same name.
     async fn add(&mut self, name: &str) -> Result<()> {
-        let (user, role) = (name.to_owned(), name.to_owned());
+        let user = name.to_owned();
+        let role = name.to_owned();
         let request = pb::AuthUserAddRequest {
             name: user.clone(),
             password: PASSWORD.to_owned(),

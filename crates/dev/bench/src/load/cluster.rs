@@ -12,7 +12,8 @@ const CONNECTIONS: usize = 100;
 
 /// Runs all loads.
 pub(crate) async fn all(bench: &mut Bench<'_>) -> Result<()> {
-    let (window, all) = (bench.flags.window(), bench.server.targets());
+    let window = bench.flags.window();
+    let all = bench.server.targets();
     let leader = [all[bench.server.leader().await?].clone()];
     let key = |number: u64| Bytes::copy_from_slice(&number.to_be_bytes());
     let puts = Numbered::new(0, |number, out: &mut Vec<u8>| {

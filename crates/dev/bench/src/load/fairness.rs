@@ -120,11 +120,15 @@ async fn fill(bench: &Bench<'_>) -> Result<()> {
 
 /// Adds the rates and the loss of the greedy client, and the longest wait of each modest call.
 async fn measure(bench: &Bench<'_>, greedy: &RepeatedCall, modest: &[RepeatedCall]) -> Result<()> {
-    let (address, window, repeated) = (bench.server.address(), bench.flags.window(), greedy.clone());
-    let (meter, is_over) = (Meter::start(bench.server)?, Cell::new(false));
+    let address = bench.server.address();
+    let window = bench.flags.window();
+    let repeated = greedy.clone();
+    let meter = Meter::start(bench.server)?;
+    let is_over = Cell::new(false);
     let switch = Arc::new(ModestSwitch::default());
     let flooding = async {
-        let (switch, turns) = (Arc::clone(&switch), Turns::new(GREEDY_IN_FLIGHT, window, window * WINDOWS));
+        let switch = Arc::clone(&switch);
+        let turns = Turns::new(GREEDY_IN_FLIGHT, window, window * WINDOWS);
         let flooded = tokio::task::spawn_blocking(move || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
             runtime.block_on(flood(address, &repeated, turns, &switch))
@@ -151,7 +155,8 @@ async fn measure(bench: &Bench<'_>, greedy: &RepeatedCall, modest: &[RepeatedCal
         Figure { value: loss, note: Some(note), ..Figure::default() },
     );
     for (modest, CallTimes { latencies, note }) in modest.iter().zip(waits) {
-        let (p50, max) = (Some(latencies.quantile(0.5)), latencies.max());
+        let p50 = Some(latencies.quantile(0.5));
+        let max = latencies.max();
         let figure = Figure { value: max.as_secs_f64(), p50, max: Some(max), note, ..Figure::default() };
         bench.add(&format!("longest {} beside greedy {}", modest.name, greedy.name), Unit::Seconds, figure);
     }
@@ -166,7 +171,8 @@ async fn probe(
     switch: &ModestSwitch,
     is_over: &Cell<bool>,
 ) -> Result<CallTimes> {
-    let (mut connection, mut times) = (Connection::open(address).await?, CallTimes::default());
+    let mut connection = Connection::open(address).await?;
+    let mut times = CallTimes::default();
     while !is_over.get() {
         if switch.is_on.load(SeqCst) {
             switch.in_flight.fetch_add(1, SeqCst);
@@ -191,8 +197,10 @@ async fn flood(
     switch: &ModestSwitch,
 ) -> Result<(CallTimes, Duration, RateLoss)> {
     let client = BulkClient::connect(address).await?;
-    let (times, turns) = (RefCell::new(CallTimes::default()), RefCell::new(turns));
-    let (begun, succeeded) = (now(), Cell::new(now()));
+    let times = RefCell::new(CallTimes::default());
+    let turns = RefCell::new(turns);
+    let begun = now();
+    let succeeded = Cell::new(now());
     let repeat = async || {
         while !turns.borrow().is_over() {
             let sent = now();

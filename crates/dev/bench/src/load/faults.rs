@@ -72,7 +72,8 @@ fn figure(gaps: &[Duration]) -> Result<Figure> {
 async fn start_trial(bench: &Bench<'_>, fault: Fault, round: usize) -> Result<Duration> {
     let value = fault.to_possible_value().context("the fault has no name")?;
     let directory = Path::new("faults").join(format!("{}-{}-{round}", value.get_name(), bench.server.name()));
-    let (trial, program) = (["--trial", value.get_name()], bench.server.program());
+    let trial = ["--trial", value.get_name()];
+    let program = bench.server.program();
     let output = run_in_namespaces(bench.flags, &trial, program, &directory, TRIAL_TIMEOUT).await?;
     Ok(Duration::from_micros(output.parse()?))
 }

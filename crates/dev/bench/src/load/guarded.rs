@@ -32,7 +32,9 @@ pub(super) struct Guarded {
 impl Guarded {
     pub(super) fn new(keys: impl Iterator<Item = String>, size: fn(usize) -> usize) -> Self {
         let keys: Vec<_> = keys.map(|key| (key.into(), 0)).collect();
-        let (unwritten, idle, in_flight) = (0..keys.len(), Vec::new(), HashMap::new());
+        let unwritten = 0..keys.len();
+        let idle = Vec::new();
+        let in_flight = HashMap::new();
         Self {
             keys,
             unwritten,
@@ -60,8 +62,8 @@ impl Load for Guarded {
         let random = (self.requests.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32) as usize;
         let number = self.unwritten.next().unwrap_or_else(|| self.idle.swap_remove(random % self.idle.len()));
         self.in_flight.insert(slot, number);
-        let ((key, mod_revision), value) =
-            (&self.keys[number], (self.value)(self.requests, (self.size)(number)));
+        let (key, mod_revision) = &self.keys[number];
+        let value = (self.value)(self.requests, (self.size)(number));
         let put = pb::request_op::Request::RequestPut(messages::put(key.clone(), messages::stamped(value)));
         frame(&messages::guarded(key, put, *mod_revision), out);
     }

@@ -63,7 +63,8 @@ async fn count(bench: &Bench<'_>, in_flight: usize) -> Result<()> {
 /// Measures [`read_pages`] for all keys.
 #[expect(clippy::cast_precision_loss, reason = "pages and keys are few enough")]
 async fn page(bench: &Bench<'_>, name: &str, revision: i64) -> Result<()> {
-    let (meter, begun) = (Meter::start(bench.server)?, now());
+    let meter = Meter::start(bench.server)?;
+    let begun = now();
     let Pages { latencies, keys, are_all } = read_pages(&bench.server.targets()[0], PREFIX, revision).await?;
     anyhow::ensure!(!are_all || keys == bench.flags.keys(), "paging found {keys} keys");
     let share = keys as f64 / bench.flags.keys() as f64;
@@ -87,7 +88,8 @@ pub(super) async fn read_pages(target: &Target, prefix: &str, revision: i64) -> 
     let mut connection = target.connect().await?;
     let mut request =
         pb::RangeRequest { limit: PAGE, revision, count_only: false, ..messages::count(prefix) };
-    let (mut pages, begun) = (Pages::default(), now());
+    let mut pages = Pages::default();
+    let begun = now();
     while !pages.are_all && begun.elapsed() < PAGING_LIMIT {
         let sent = now();
         let body = Bytes::from(call(&mut connection, RANGE, &framed(&request)).await?);

@@ -54,8 +54,10 @@ fn second(flags: &Flags) -> Duration {
 
 /// Runs the workload.
 pub(crate) async fn all(bench: &mut Bench<'_>) -> Result<()> {
-    let (second, pods) = (second(bench.flags), bench.flags.scaled(PODS));
-    let (target, objects) = (&bench.server.targets()[0], &Objects::new(bench.flags.object()));
+    let second = second(bench.flags);
+    let pods = bench.flags.scaled(PODS);
+    let target = &bench.server.targets()[0];
+    let objects = &Objects::new(bench.flags.object());
     without_clients(bench, second).await?;
 
     let api = ApiServer::connect(target, objects, second).await?;
@@ -102,9 +104,12 @@ async fn without_clients(bench: &Bench<'_>, second: Duration) -> Result<()> {
     let pid = bench.server.pid().context("the member does not run")?;
     bench.server.settle().await?;
     sleep(3 * second).await;
-    let (before, sleeps, begun) = (Usage::of(pid)?.cpu, Sleeps::of(pid)?, now());
+    let before = Usage::of(pid)?.cpu;
+    let sleeps = Sleeps::of(pid)?;
+    let begun = now();
     sleep(ALONE * second).await;
-    let (cpu, wake_ups) = (Usage::of(pid)?.cpu.saturating_sub(before), Sleeps::of(pid)?.since(&sleeps));
+    let cpu = Usage::of(pid)?.cpu.saturating_sub(before);
+    let wake_ups = Sleeps::of(pid)?.since(&sleeps);
     let elapsed = begun.elapsed().as_secs_f64();
     for (name, unit, total) in
         [("CPU time", Unit::Seconds, cpu.as_secs_f64()), ("wake-ups", Unit::Factor, wake_ups as f64)]
@@ -149,7 +154,8 @@ async fn beside_upkeep(
 
 /// A cluster of one node: the node, the scheduler and the controller manager renew their leases.
 async fn idle(api: &ApiServer<'_>) -> Result<()> {
-    let (second, time) = (api.second, IDLE * api.second);
+    let second = api.second;
+    let time = IDLE * api.second;
     let work = async {
         tokio::try_join!(
             every(2 * second, time, async |_| api.renew("kube-system/kube-scheduler").await),
@@ -224,7 +230,9 @@ async fn occupy_two_cores(time: Duration) -> Result<()> {
 /// All nodes renew their leases, two pods a second are replaced, events expire, consistent lists run, and the history
 /// is compacted once.
 async fn churn(api: &ApiServer<'_>, pods: usize) -> Result<()> {
-    let (second, time, nodes) = (api.second, CHURN * api.second, u32::try_from(NODES)?);
+    let second = api.second;
+    let time = CHURN * api.second;
+    let nodes = u32::try_from(NODES)?;
     let revision = api.pods.revision().await?;
     // Independent clients do not start together.
     let jitter = |number| sleep(second * u32::try_from(objects::scattered(number, 997)).unwrap_or(0) / 1994);

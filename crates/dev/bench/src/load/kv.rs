@@ -109,7 +109,8 @@ async fn measure(
     window: Duration,
     load: impl Load,
 ) -> Result<Outcome> {
-    let (targets, load) = (bench.server.targets(), load.into());
+    let targets = bench.server.targets();
+    let load = load.into();
     let turn = async |until| run(&targets, Shape { path, in_flight, until }, &load).await;
     bench.measure_in_turns(name, window, turn).await
 }

@@ -106,7 +106,8 @@ struct LargeRun<'a> {
 impl LargeRun<'_> {
     /// Prints a figure, and adds it to the table.
     fn add(&self, step: &str, what: &str, unit: Unit, value: f64) {
-        let (name, figure) = (format!("{step}: {what}"), Figure { value, ..Figure::default() });
+        let name = format!("{step}: {what}");
+        let figure = Figure { value, ..Figure::default() };
         report::progress(&self.product.name, &name, unit, &figure);
         self.results.borrow_mut().add(self.column, &name, unit, figure);
     }
@@ -123,7 +124,8 @@ pub(crate) async fn all(flags: &Flags, products: &[Product]) -> Result<()> {
     products.extend(flags.earlier.as_ref().map(|program| Product::new("earlier", program)).transpose()?);
     let limit = flags.large.member_memory.or(flags.large.tool_memory);
     let groups = limit.map(|_| ParentGroup::open(&flags.data)).transpose()?;
-    let (set, path) = (&data_set(flags)?, flags.out.join("large.md"));
+    let set = &data_set(flags)?;
+    let path = flags.out.join("large.md");
     let results = &RefCell::new(Results { products: products.len(), ..Results::default() });
     // There may be no logs of an earlier run.
     drop(fs::remove_dir_all(flags.out.join("large")));

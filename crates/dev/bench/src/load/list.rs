@@ -38,7 +38,8 @@ pub(crate) async fn all(bench: &Bench<'_>) -> Result<()> {
         let mut times = Histogram::default();
         for _ in 0..READS {
             tokio::time::sleep(PAUSE).await;
-            let (begun, mut received) = (now(), 0);
+            let begun = now();
+            let mut received = 0;
             call_with(&mut connection, RANGE, &framed(&request), |part| received += part.len()).await?;
             times.record(begun.elapsed());
             ensure!(received > bytes, "the answer has only {received} bytes");

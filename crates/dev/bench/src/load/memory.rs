@@ -13,7 +13,8 @@ pub(crate) async fn all(bench: &Bench<'_>) -> Result<()> {
     bench.server.settle().await?;
     bench.memory("memory of an idle new member")?;
 
-    let (puts, gets) = (bench.flags.scaled(500_000), bench.flags.scaled(1_000_000));
+    let puts = bench.flags.scaled(500_000);
+    let gets = bench.flags.scaled(1_000_000);
     let shape = |path, requests| Shape { path, in_flight: 200, until: Until::Requests(requests as u64) };
     let put = Numbered::new(0, |number, out: &mut Vec<u8>| {
         frame(&messages::put(KEY.into(), messages::value(number)), out);

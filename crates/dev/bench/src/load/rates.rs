@@ -74,7 +74,8 @@ const fn size(number: usize) -> usize {
 
 /// Adds the CPU time of all members without clients.
 async fn idle(bench: &Bench<'_>) -> Result<()> {
-    let (before, begun) = (bench.server.usage()?.cpu, now());
+    let before = bench.server.usage()?.cpu;
+    let begun = now();
     tokio::time::sleep(WINDOWS * bench.flags.window()).await;
     let value = bench.server.usage()?.cpu.saturating_sub(before).div_duration_f64(begun.elapsed());
     bench.add("TLS: CPU time per idle second", Unit::Seconds, Figure { value, ..Figure::default() });
@@ -85,7 +86,8 @@ async fn idle(bench: &Bench<'_>) -> Result<()> {
 async fn measure(bench: &Bench<'_>, objects: &RefCell<Guarded>) -> Result<(Figure, Histogram)> {
     let targets = bench.server.targets();
     let mut audience = Audience::at_each(&targets, OBJECTS).await?.timed();
-    let (meter, expected) = (Meter::start(bench.server)?, Cell::new(None));
+    let meter = Meter::start(bench.server)?;
+    let expected = Cell::new(None);
     let updating = async {
         let until = Until::Drained(WINDOWS * bench.flags.window());
         let outcome = run(&targets, Shape { path: TXN, in_flight: IN_FLIGHT, until }, objects).await?;

@@ -107,7 +107,8 @@ pub(crate) async fn all(flags: &Flags, products: &[Product]) -> Result<()> {
     let cores = thread::available_parallelism()?.get();
     let (limited, unlimited): (Vec<_>, Vec<_>) = names.iter().partition(|name| memory_limit(name).is_some());
     let (sweeps, unlimited): (Vec<&String>, Vec<_>) = unlimited.into_iter().partition(|name| is_sweep(name));
-    let (start, limited_trials) = (Mutex::new(()), Semaphore::new(cores * LIMITED_TRIALS_PER_CORE));
+    let start = Mutex::new(());
+    let limited_trials = Semaphore::new(cores * LIMITED_TRIALS_PER_CORE);
     let mut grid =
         Grid { flags, products, cores, running: Cell::new(0), start, groups: None, limited_trials };
     let mut rows = join_all(unlimited.iter().map(|name| grid.judge(name))).await;
@@ -128,7 +129,8 @@ pub(crate) async fn all(flags: &Flags, products: &[Product]) -> Result<()> {
         }
     }
 
-    let (table, path) = (grid.table(&rows), flags.out.join("safeguards.md"));
+    let table = grid.table(&rows);
+    let path = flags.out.join("safeguards.md");
     println!("{table}");
     fs::write(&path, table).with_context(|| format!("write {}", path.display()))?;
     let failed = rows.iter().filter(|row| row.has_failed).count();
@@ -175,11 +177,13 @@ impl Grid<'_> {
         // There may be no logs of an earlier run.
         drop(fs::remove_dir_all(self.flags.out.join(directory(name))));
         let mut outcomes = self.run(name, 1).await;
-        let (mut complaint, mut verdict) = (self.complaint(&outcomes), "ok".to_owned());
+        let mut complaint = self.complaint(&outcomes);
+        let mut verdict = "ok".to_owned();
         if let Some(first) = complaint.take_if(|_| self.flags.rounds > 1) {
             eprintln!("{name} will run again: {first}");
             outcomes = self.run(name, 2).await;
-            (complaint, verdict) = (self.complaint(&outcomes), format!("ok in run 2; run 1: {first}"));
+            complaint = self.complaint(&outcomes);
+            verdict = format!("ok in run 2; run 1: {first}");
         }
         let has_failed = complaint.is_some();
         let verdict = complaint.map_or(verdict, |complaint| format!("**FAILED**: {complaint}"));
@@ -199,14 +203,16 @@ impl Grid<'_> {
             };
             return self.row(name, &[Some(&outcome)], &verdict, outcome.is_err());
         };
-        let (mut verdict, mut run) = (SweepVerdict::new(TRADES, name, &earlier.version), 1);
+        let mut verdict = SweepVerdict::new(TRADES, name, &earlier.version);
+        let mut run = 1;
         loop {
             let (new, old) =
                 tokio::join!(self.start_trial(name, ours, run), self.start_trial(name, earlier, run));
             verdict.add(&new, &old);
             if !verdict.has_failed() || run >= self.flags.rounds {
                 let mut outcomes = vec![None; self.products.len()];
-                (outcomes[0], outcomes[self.products.len() - 1]) = (Some(&new), Some(&old));
+                outcomes[0] = Some(&new);
+                outcomes[self.products.len() - 1] = Some(&old);
                 return self.row(name, &outcomes, &verdict.text(), verdict.has_failed());
             }
             run += 1;
@@ -264,7 +270,8 @@ impl Grid<'_> {
     }
 
     async fn wait_for_calm(&self) -> Result<()> {
-        let (_turn, mut samples) = (self.start.lock().await, 0);
+        let _turn = self.start.lock().await;
+        let mut samples = 0;
         while samples < CALM_SAMPLES {
             sleep(SAMPLE_INTERVAL).await;
             let running = self.running.get();

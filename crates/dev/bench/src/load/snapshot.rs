@@ -20,7 +20,8 @@ const POLL: Duration = Duration::from_millis(5);
 
 /// Loads the keys, saves them, restores them, and starts a member on what came out.
 pub(crate) async fn all(bench: &mut Bench<'_>) -> Result<()> {
-    let (total, value) = (bench.flags.keys(), bench.flags.snapshot_value);
+    let total = bench.flags.keys();
+    let value = bench.flags.snapshot_value;
     let load = Numbered::new(0, move |number, out: &mut Vec<u8>| {
         frame(&messages::put(messages::key(number, total), messages::value_of(number, value)), out);
     });

@@ -51,8 +51,10 @@ pub(crate) async fn measure(flags: &Flags, products: &[Product]) -> Result<Strin
 async fn longest_pause(server: &Server) -> Result<Duration> {
     let converted = || server.data_dirs().filter(|dir| dir.join("member/previous").exists()).count();
     ensure!(converted() == 0, "the takeover has begun before the first put");
-    let (targets, begun) = (server.targets(), now());
-    let (mut written, mut longest) = (begun, Duration::ZERO);
+    let targets = server.targets();
+    let begun = now();
+    let mut written = begun;
+    let mut longest = Duration::ZERO;
     for target in targets.iter().cycle().take_while(|_| begun.elapsed() < TAKEOVER_TIMEOUT) {
         let is_over = converted() == targets.len();
         if matches!(timeout(TRY, put(target)).await, Ok(Ok(()))) {

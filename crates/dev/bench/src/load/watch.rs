@@ -47,10 +47,12 @@ async fn fanout(bench: &Bench<'_>) -> Result<()> {
     };
     let deliver = async |audience: &mut Audience, load: Numbered<_>, puts| {
         let shape = Shape { path: PUT, in_flight: 50, until: Until::Requests(puts) };
-        let (load, expected) = (load.into(), Cell::new(Some(puts * FANOUT_WATCHERS as u64)));
+        let load = load.into();
+        let expected = Cell::new(Some(puts * FANOUT_WATCHERS as u64));
         anyhow::Ok(tokio::try_join!(run(&targets, shape, &load), audience.receive(&expected))?.1)
     };
-    let (meter, begun) = (Meter::start(bench.server)?, now());
+    let meter = Meter::start(bench.server)?;
+    let begun = now();
     let arrived = deliver(&mut audience, Numbered::new(0, put), bench.flags.scaled(2000) as u64).await?;
     let rate = arrived.events as f64 / arrived.last.duration_since(begun).as_secs_f64();
     let figure = meter.figure(bench.server, rate, arrived.events)?;
@@ -176,7 +178,8 @@ impl Audience {
 
     async fn receive_at_least(&mut self, expected: &Cell<Option<u64>>) -> Result<Arrived> {
         let arrived = RefCell::new(Arrived { events: 0, last: now(), delays: Histogram::default() });
-        let (is_timed, deadline) = (self.is_timed, Cell::new(None));
+        let is_timed = self.is_timed;
+        let deadline = Cell::new(None);
         let is_complete = || {
             let (Some(expected), events) = (expected.get(), arrived.borrow().events) else {
                 return Ok(false);

@@ -59,7 +59,8 @@ pub(crate) async fn all(flags: &Flags, products: &[Product]) -> Result<()> {
             results.omit(format!("{FAILED}: the data {data:?}: {error:#}"));
         }
     }
-    let (table, path) = (table(flags, &products, &rows, &results), flags.out.join("width.md"));
+    let table = table(flags, &products, &rows, &results);
+    let path = flags.out.join("width.md");
     println!("{table}");
     fs::write(&path, table).with_context(|| format!("write {}", path.display()))?;
     let has_failed = results.omissions.iter().any(|omission| omission.starts_with(FAILED));
@@ -75,7 +76,8 @@ async fn measure(
     rows: &[&Row],
     results: &mut Results,
 ) -> Result<()> {
-    let (set, mut subjects) = (data.set(flags), Vec::new());
+    let set = data.set(flags);
+    let mut subjects = Vec::new();
     for product in products {
         let product = if data == Data::V2 && is_etcd(product) { v2_peer(flags)? } else { product.clone() };
         subjects.push(Subject::start(flags, &product, data, &set).await.context(product.name)?);

@@ -194,6 +194,7 @@ fn faults(flags: &Flags, seed: u64) -> Vec<Fault> {
     // A real etcd lets a member without its data rejoin if it was added later, and its clock cannot be set
     // separately from that of the machine.
     all.retain(|fault| !flags.real || !matches!(fault, Fault::Wipe | Fault::SetClocks));
-    let (all, share) = (all.into_iter().enumerate(), usize::try_from(share).unwrap_or(0));
+    let all = all.into_iter().enumerate();
+    let share = usize::try_from(share).unwrap_or(0);
     all.filter(|(number, _)| number % 4 == share).map(|(_, fault)| fault).collect()
 }

@@ -193,7 +193,8 @@ fn compared(answers: [(bool, Option<Found>); 2]) -> Vec<Call> {
 
 #[test]
 fn transactions_are_checked_against_the_state_at_their_revision() {
-    let (a, b) = (found("a", 2, 2, 1), found("b", 2, 3, 2));
+    let a = found("a", 2, 2, 1);
+    let b = found("b", 2, 3, 2);
     let good = compared([(true, Some(a.clone())), (false, Some(b))]);
     assert_eq!(check(&good, &history()[..2], &[]), Ok(()));
     // The second saw the state before the first, but its comparison failed.

@@ -222,7 +222,8 @@ pub(super) async fn history(session: &Session, first: i64, last: i64) -> Vec<Eve
 
 fn difference(one: &[Event], other: &[Event]) -> Option<Box<Difference>> {
     let same = one.iter().zip(other).take_while(|(one, other)| one == other).count();
-    let (one, other) = (one.get(same).cloned(), other.get(same).cloned());
+    let one = one.get(same).cloned();
+    let other = other.get(same).cloned();
     (one.is_some() || other.is_some()).then(|| Box::new(Difference { same, one, other }))
 }
 

@@ -48,7 +48,8 @@ pub(super) async fn fill(cluster: &mut Cluster, load: &Load) {
 /// A member without its data has forgotten its vote and the entries that it acknowledged, so it must not
 /// rejoin with its old ID. After it is removed and added again, it has a new one.
 pub(super) async fn wipe(cluster: &mut Cluster, load: &Load) {
-    let (leader, small) = (cluster.leader().await, cluster.shape().small_disk.map(|(small, _)| small));
+    let leader = cluster.leader().await;
+    let small = cluster.shape().small_disk.map(|(small, _)| small);
     let followers = cluster.running().into_iter().filter(|other| *other != leader);
     let member =
         followers.into_iter().find(|other| Some(*other) != small).expect("a follower on a large disk");

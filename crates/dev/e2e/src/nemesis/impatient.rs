@@ -23,14 +23,16 @@ const PATIENCE_MICROS: u64 = 80_000;
 pub(super) async fn disconnect(cluster: &mut Cluster, target: FaultTarget, hold: Duration) {
     let member = find(cluster, target).await;
     let endpoint = Endpoint::from_shared(cluster[member].client_url().to_owned()).expect("a well-formed URL");
-    let (mut source, value) = (Source::new(cluster.shape().seed), "v".repeat(1024));
+    let mut source = Source::new(cluster.shape().seed);
+    let value = "v".repeat(1024);
     let end = Instant::now() + hold;
     while Instant::now() < end {
         let mut puts = Vec::new();
         for _ in 0..CONNECTIONS {
             let kv = KvClient::new(endpoint.connect_lazy());
             for _ in 0..PUTS {
-                let (mut kv, request) = (kv.clone(), put("impatient", &value));
+                let mut kv = kv.clone();
+                let request = put("impatient", &value);
                 let patience = Duration::from_micros(source.below(PATIENCE_MICROS));
                 puts.push(timeout(patience, async move { kv.put(request).await.is_ok() }));
             }

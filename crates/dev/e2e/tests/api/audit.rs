@@ -179,7 +179,8 @@ async fn call_each_way(member: &Member, method: Method) -> Vec<(&'static str, St
 #[test]
 fn each_refused_method_has_a_line_through_each_way_in() {
     e2e::run_alone(async {
-        let (member, mut open) = (start(&["--console"]).await, Vec::new());
+        let member = start(&["--console"]).await;
+        let mut open = Vec::new();
         Session::anonymous(&member).enable(SECRET).await;
         for &method in Method::ALL {
             for (via, response) in call_each_way(&member, method).await {
@@ -207,7 +208,8 @@ fn administration_has_a_line_through_each_way_in_and_monitoring_has_none() {
     const KEYS: &str = "Range RangeStream Put DeleteRange Txn Watch Usage Space Lock Unlock Campaign Proclaim Leader Observe Resign";
     let is_in = |list: &str, method: Method| list.split(' ').any(|name| name == format!("{method:?}"));
     e2e::run_alone(async {
-        let (member, mut expected) = (start(&["--console"]).await, Vec::new());
+        let member = start(&["--console"]).await;
+        let mut expected = Vec::new();
         let mut methods: Vec<_> =
             Method::ALL.iter().copied().filter(|method| !is_in(KEYS, *method)).collect();
         methods.sort_by_key(|method| (*method == Method::StandbyFence, !is_in(MONITORING, *method)));
@@ -249,7 +251,8 @@ fn a_client_of_the_v2_api_has_its_own_name() {
 #[test]
 fn a_delete_in_parts_has_a_line_for_each_key_although_a_compaction_follows() {
     e2e::run_alone(async {
-        let (member, value) = (start(&["--memory-limit-bytes=128MiB"]).await, "v".repeat(10_000));
+        let member = start(&["--memory-limit-bytes=128MiB"]).await;
+        let value = "v".repeat(10_000);
         for part in 0..4 {
             let puts = (0..100).map(|n| put(&format!("a/{part}/{n}"), &value).op());
             member.txn(vec![], puts.collect(), vec![]).await;
@@ -282,11 +285,13 @@ fn a_member_that_was_down_has_the_same_line_and_a_call_without_a_quorum_is_unkno
         let fields =
             json!({"key": "a", "revision": written.into_inner().header.unwrap().revision, "via": "grpc"});
         cluster.launch(1).await;
-        let (first, second) = (line(&cluster[0], fields.clone()).await, line(&cluster[1], fields).await);
+        let first = line(&cluster[0], fields.clone()).await;
+        let second = line(&cluster[1], fields).await;
         assert_eq!((&first["time"], &first["address"]), (&second["time"], &second["address"]));
         (1..3).for_each(|number| cluster[number].kill());
         eventually("an unknown result", async || {
-            let (mut leases, grant) = (cluster[0].lease(), pb::LeaseGrantRequest { id: 0, ttl: 60 });
+            let mut leases = cluster[0].lease();
+            let grant = pb::LeaseGrantRequest { id: 0, ttl: 60 };
             drop(
                 tokio::time::timeout(std::time::Duration::from_millis(300), leases.lease_grant(grant)).await,
             );

@@ -20,7 +20,8 @@ const NO_USER: &str = "etcdserver: user name not found";
 const NO_ROLE: &str = "etcdserver: role name not found";
 
 fn permission(kind: Type, key: &str, range_end: &str) -> Permission {
-    let (key, range_end) = (key.to_owned().into(), range_end.to_owned().into());
+    let key = key.to_owned().into();
+    let range_end = range_end.to_owned().into();
     Permission { perm_type: kind.into(), key, range_end }
 }
 
@@ -37,7 +38,8 @@ fn grant(role: &str, perm: Permission) -> pb::AuthRoleGrantPermissionRequest {
 }
 
 fn password(name: &str, password: &str) -> pb::AuthUserChangePasswordRequest {
-    let (name, password) = (name.into(), password.into());
+    let name = name.into();
+    let password = password.into();
     pb::AuthUserChangePasswordRequest { name, password, ..Default::default() }
 }
 
@@ -336,10 +338,11 @@ mod newer {
         async fn leases_and_compactions_check_the_user_before_alarms(member) {
             let (root, ann) = with_ann(&member).await;
             let anonymous = Session::anonymous(&member);
-            let (action, alarm) = (AlarmAction::Activate.into(), AlarmType::Corrupt.into());
+            let action = AlarmAction::Activate.into();
+            let alarm = AlarmType::Corrupt.into();
             root.maintenance().alarm(pb::AlarmRequest { action, member_id: 1, alarm }).await.unwrap();
-            let (empty, corrupt) =
-                ((Code::InvalidArgument, USER_EMPTY), (Code::DataLoss, "etcdserver: corrupt cluster"));
+            let empty = (Code::InvalidArgument, USER_EMPTY);
+            let corrupt = (Code::DataLoss, "etcdserver: corrupt cluster");
             for (session, (code, text)) in [(&anonymous, empty), (&ann, corrupt), (&root, corrupt)] {
                 let mut lease = session.lease();
                 refused(lease.lease_grant(pb::LeaseGrantRequest { id: 7, ttl: 10 }).await, code, text);
@@ -392,8 +395,9 @@ mod newer {
         async fn cluster_requests_require_permissions(member) {
             let (_, ann) = with_ann(&member).await;
             let anonymous = Session::anonymous(&member);
-            let (mut cluster, mut maintenance, mut lease) =
-                (anonymous.cluster(), anonymous.maintenance(), anonymous.lease());
+            let mut cluster = anonymous.cluster();
+            let mut maintenance = anonymous.maintenance();
+            let mut lease = anonymous.lease();
             let empty = (Code::InvalidArgument, USER_EMPTY);
             refused(cluster.member_list(pb::MemberListRequest::default()).await, empty.0, empty.1);
             refused(maintenance.status(pb::StatusRequest {}).await, empty.0, empty.1);
@@ -406,7 +410,9 @@ mod newer {
 
             ann.cluster().member_list(pb::MemberListRequest::default()).await.expect("permitted for all users");
             ann.maintenance().status(pb::StatusRequest {}).await.expect("permitted for all users");
-            let (mut cluster, mut maintenance, mut kv) = (ann.cluster(), ann.maintenance(), ann.kv());
+            let mut cluster = ann.cluster();
+            let mut maintenance = ann.maintenance();
+            let mut kv = ann.kv();
             let denied = (Code::PermissionDenied, DENIED);
             let activate = pb::AlarmRequest { action: 1, member_id: 1, alarm: 1 };
             refused(maintenance.alarm(activate).await, denied.0, denied.1);
@@ -431,7 +437,8 @@ mod newer {
             let (root, ann) = with_ann(&member).await;
             let done = Arc::<AtomicBool>::default();
             let clients: Vec<_> = (0..8).map(|_| {
-                let (ann, done) = (ann.clone(), Arc::clone(&done));
+                let ann = ann.clone();
+                let done = Arc::clone(&done);
                 tokio::spawn(async move {
                     while !done.load(Ordering::Relaxed) {
                         ann.kv().put(put("a", "1")).await.unwrap();

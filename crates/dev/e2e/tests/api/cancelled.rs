@@ -60,7 +60,9 @@ async fn cut_blocked<T>(
     call: impl IntoFuture<Output = Result<T, Error>>,
     unblock: impl AsyncFnOnce(),
 ) -> Option<T> {
-    let (mut call, mut unblock, woken) = (pin!(call.into_future()), Some(unblock), Arc::<Woken>::default());
+    let mut call = pin!(call.into_future());
+    let mut unblock = Some(unblock);
+    let woken = Arc::<Woken>::default();
     let waker = Waker::from(woken.clone());
     for step in 0..point {
         if step % 2 == 0 {
@@ -241,8 +243,10 @@ each_target! {
 
     /// Regression: after one dropped `Lock`, each cancelled wait of its session left a key behind.
     async fn a_cancelled_wait_leaves_no_key(member) {
-        let (client, elsewhere) = (connect(&member).await, connect(&member).await);
-        let (one, other) = (session(&client).await, session(&elsewhere).await);
+        let client = connect(&member).await;
+        let elsewhere = connect(&member).await;
+        let one = session(&client).await;
+        let other = session(&elsewhere).await;
         drop(soon(one.lock("n")).await);
         let _outdated = soon(one.lock("n")).await;
         soon(soon(one.lock("n")).await.unlock()).await;
@@ -306,7 +310,8 @@ each_target! {
     async fn a_guard_excludes_the_tasks_of_its_own_session(member) {
         let client = connect(&member).await;
         let sessions = [session(&client).await, session(&client).await];
-        let (token, runs) = (tokio::sync::Mutex::new(()), Cell::new(0));
+        let token = tokio::sync::Mutex::new(());
+        let runs = Cell::new(0);
         let job = async |session: &Session| {
             let _guard = session.lock_guard("n").await?;
             let _alone = token.try_lock().expect("no other task holds the lock");
@@ -326,7 +331,8 @@ each_target! {
     /// Regression: the second call failed with `LeaseExpired`, or returned a lock whose key was deleted.
     async fn a_wait_survives_an_unlock_by_its_own_session(member) {
         let client = connect(&member).await;
-        let (one, other) = (session(&client).await, session(&client).await);
+        let one = session(&client).await;
+        let other = session(&client).await;
         let holder = soon(other.lock_guard("n")).await;
         let mut second = pin!(one.lock("n"));
         for _ in 0..3 {
@@ -361,7 +367,8 @@ each_target! {
 
     /// The session outlives the outage, so only a retry can release the lock.
     async fn a_release_is_retried_until_the_member_is_reachable(member) {
-        let (delay, elsewhere) = (Arc::<Delay>::default(), connect(&member).await);
+        let delay = Arc::<Delay>::default();
+        let elsewhere = connect(&member).await;
         let session = session(&delay.client(options(&member).ready_timeout(Duration::ZERO)).await).await;
         let guard = soon(session.lock_guard("delayed")).await;
         delay.is_down.store(true, Ordering::SeqCst);
@@ -400,7 +407,8 @@ each_target! {
     /// These writes are not cancel safe, but a dropped one must not overtake the next.
     async fn a_cancelled_write_is_not_applied_after_the_next(member) {
         let client = connect(&member).await;
-        let (session, barrier) = (session(&client).await, client.barrier("b"));
+        let session = session(&client).await;
+        let barrier = client.barrier("b");
         let mut leadership = soon(session.campaign("n", "")).await;
         sweep(async |point| {
             let has_ended = cut(point, leadership.proclaim("dropped")).await.is_some();
@@ -435,7 +443,8 @@ each_target! {
     /// Regression: a session that entered again counted its own cancelled key, and passed the barrier alone.
     async fn a_cancelled_double_barrier_admits_nobody_alone(member) {
         let client = connect(&member).await;
-        let (one, other) = (session(&client).await, session(&client).await);
+        let one = session(&client).await;
+        let other = session(&client).await;
         // The first to enter stays blocked, so these waits end with a timeout.
         for millis in 0..20 {
             timeout(Duration::from_millis(millis), one.double_barrier("d", 2)).await.unwrap_err();
@@ -470,7 +479,8 @@ each_target! {
     /// Regression: a new item of a priority queue took the key of the item that was being put back.
     async fn a_cancelled_dequeue_loses_and_repeats_no_item(member) {
         let client = connect(&member).await;
-        let (plain, ranked) = (client.queue("q"), client.priority_queue("q"));
+        let plain = client.queue("q");
+        let ranked = client.priority_queue("q");
         for is_ranked in [false, true] {
             let add = async |item| if is_ranked { ranked.enqueue(item, 1).await } else { plain.enqueue(item).await };
             let take = async || if is_ranked { ranked.dequeue().await } else { plain.dequeue().await };
@@ -533,7 +543,8 @@ each_target! {
     async fn a_parked_watch_resumes_without_lost_or_repeated_events(member) {
         let client = connect(&member).await;
         let watch = || soon(client.watch("k").prev_kv());
-        let (mut parked, mut read) = (watch().await, watch().await);
+        let mut parked = watch().await;
+        let mut read = watch().await;
         let mut written = Vec::new();
         for _ in 0..24 {
             written.push(soon(client.put("k", vec![7; 256 << 10])).await.header.unwrap().revision);

@@ -364,7 +364,8 @@ each_target! {
     /// An observer of an election without candidates waits for the first leader.
     async fn an_observer_waits_for_the_first_leader(member) {
         member.grant(1, 100).await;
-        let (name, mut election) = (LeaderRequest { name: "e".into() }, member.election());
+        let name = LeaderRequest { name: "e".into() };
+        let mut election = member.election();
         // Before there is a leader, the server may not even send the response headers.
         let told = tokio::spawn(async move {
             let mut observer = election.observe(name).await.unwrap().into_inner();

@@ -467,7 +467,8 @@ fn a_key_is_read_with_the_keyboard() {
         page.sees("1 key").await;
         let focused = "const focused = document.activeElement;
                        return focused.innerText === arguments[0] && getComputedStyle(focused).outlineStyle === 'solid'";
-        let (tab, enter) = ("\u{e004}", "\u{e007}");
+        let tab = "\u{e004}";
+        let enter = "\u{e007}";
         for _ in 0..30 {
             page.press(tab).await;
             if page.run(focused, json!(["a/"])).await == Ok(json!(true)) {
@@ -510,7 +511,8 @@ fn all_views_fit_on_a_phone() {
         // As Kubernetes writes it: a type, then the object, whose first field has its name and namespace.
         let object =
             b"k8s\0\x0a\x0f\x0a\x02v1\x12\x09ConfigMap\x12\x15\x0a\x13\x0a\x08settings\x1a\x07default";
-        let (key, value) = ("b".into(), bytes::Bytes::from_static(object));
+        let key = "b".into();
+        let value = bytes::Bytes::from_static(object);
         member.put_with(api::etcdserverpb::PutRequest { key, value, ..Default::default() }).await;
         let page = Browser::open(&member, "").await;
         page.resize(360, 740).await;

@@ -183,7 +183,8 @@ async fn compare(seed: u64, left: Target, right: Target) {
             ask(&left.member, operation.clone(), compaction),
             ask(&right.member, operation.clone(), compaction)
         );
-        let (one, two) = (one.unwrap_or_else(Answer::from), two.unwrap_or_else(Answer::from));
+        let one = one.unwrap_or_else(Answer::from);
+        let two = two.unwrap_or_else(Answer::from);
         assert_eq!(one, two, "seed {seed}, operation {number}, {operation:?} (compacting at {compaction})");
         state.learn(&one);
         if matches!((&operation, &one), (Operation::Compact { .. }, Answer::Done(_))) {

@@ -101,7 +101,8 @@ fn putting(stream: u32, key: &str) -> Vec<u8> {
 /// core before them.
 fn put_under(authority: &[u8], stream: u32, is_first: bool) -> Vec<u8> {
     let call = raw::call(stream, PUT);
-    let (before, behind) = (&call[9..11], &call[11 + "\x01\x09localhost".len()..]);
+    let before = &call[9..11];
+    let behind = &call[11 + "\x01\x09localhost".len()..];
     let (path, others) = behind.split_at(2 + PUT.len());
     let fields = if is_first { [authority, before, path, others] } else { [before, path, authority, others] };
     frame(HEADERS, 4, stream, &fields.concat())

@@ -407,7 +407,9 @@ mod newer {
                 member.put(&format!("k{number:03}"), "v").await;
             }
             let mut stream = member.kv().range_stream(range("k", "l")).await.unwrap().into_inner();
-            let (mut found, mut sizes, mut last) = (Vec::new(), Vec::new(), None);
+            let mut found = Vec::new();
+            let mut sizes = Vec::new();
+            let mut last = None;
             while let Some(piece) = stream.message().await.unwrap() {
                 let piece = piece.range_response.unwrap();
                 assert!(last.is_none(), "a part after the one with the header");
@@ -472,11 +474,14 @@ mod newer {
             for sort_target in 1..5 {
                 let request = pb::RangeRequest { sort_target, limit: 70, ..range("k", "l") };
                 let mut stream = member.kv().range_stream(request.clone()).await.unwrap().into_inner();
-                let (mut whole, mut pieces) = (pb::RangeResponse::default(), 0);
+                let mut whole = pb::RangeResponse::default();
+                let mut pieces = 0;
                 while let Some(piece) = stream.message().await.unwrap() {
                     let piece = piece.range_response.unwrap();
                     whole.kvs.extend(piece.kvs);
-                    (whole.header, whole.more, whole.count) = (piece.header, piece.more, piece.count);
+                    whole.header = piece.header;
+                    whole.more = piece.more;
+                    whole.count = piece.count;
                     pieces += 1;
                 }
                 assert_eq!(whole, member.range(request).await);

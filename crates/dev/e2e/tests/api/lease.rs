@@ -72,7 +72,8 @@ each_target! {
 
     /// Without an ID the server chooses a unique positive one.
     async fn the_server_chooses_missing_ids(member) {
-        let (first, second) = (member.grant(0, 100).await.id, member.grant(0, 100).await.id);
+        let first = member.grant(0, 100).await.id;
+        let second = member.grant(0, 100).await.id;
         assert!(first > 0 && second > 0 && first != second, "{first:x} {second:x}");
     }
 

@@ -60,7 +60,9 @@ async fn check_log(target: Target) -> String {
         ann.showing("-hidden-.1").kv().range(get("tea")).await.unwrap_err();
         ann.kv().put(put("payroll", "-hidden-")).await.unwrap_err();
     }
-    let (name, role, mut auth) = (|| "ann".to_owned(), || "shop".to_owned(), root.auth());
+    let name = || "ann".to_owned();
+    let role = || "shop".to_owned();
+    let mut auth = root.auth();
     let tea = pb::AuthRoleRevokePermissionRequest { role: role(), key: "tea".into(), ..Default::default() };
     auth.role_revoke_permission(tea).await.unwrap();
     auth.user_revoke_role(pb::AuthUserRevokeRoleRequest { name: name(), role: role() }).await.unwrap();
@@ -110,7 +112,8 @@ fn a_member_serves_while_its_log_is_blocked_and_writes_the_lines_before_it_exits
             member.kv().put(pb::PutRequest { lease: 7, ..put("leased", "") }).await.unwrap_err();
             member.put("written", "").await;
         }
-        let (pipe, other) = (File::open(&path).unwrap(), member.log());
+        let pipe = File::open(&path).unwrap();
+        let other = member.log();
         drop(filler);
         let read_at_exit = std::thread::spawn(move || {
             let is_closed = async || std::fs::read_to_string(&other).ok()?.find("closed etcd server");

@@ -41,7 +41,8 @@ each_target! {
         assert_eq!(keys(inner.get("").prefix().await.unwrap()), expected);
         assert_eq!(keys(inner.get("a").from_key().await.unwrap()), expected);
         assert!(inner.mirror("").await.unwrap().keys().keys().eq(&expected));
-        let (mut pages, mut paged) = (inner.get("").prefix().pages(1), Vec::new());
+        let mut pages = inner.get("").prefix().pages(1);
+        let mut paged = Vec::new();
         while let Some(page) = pages.next().await.unwrap() {
             paged.extend(keys(page));
         }

@@ -41,7 +41,8 @@ async fn keep_alive(member: &Member, ids: &[i64]) -> Vec<(i64, i64)> {
         sender.send(pb::LeaseKeepAliveRequest { id: *id }).await.unwrap();
     }
     let responses = member.lease().lease_keep_alive(ReceiverStream::new(requests)).await.unwrap();
-    let (mut responses, mut renewed) = (responses.into_inner(), Vec::new());
+    let mut responses = responses.into_inner();
+    let mut renewed = Vec::new();
     while renewed.len() < ids.len() {
         let response = responses.message().await.unwrap().unwrap();
         renewed.push((response.id, response.ttl));
@@ -54,7 +55,8 @@ each_target! {
 
     /// The proxy knew only the members from its start for health checks and its registration.
     async fn a_proxy_goes_on_when_its_first_endpoint_has_gone(member) {
-        let (local, url) = ("127.0.0.1:0".to_owned(), member.client_url().to_owned());
+        let local = "127.0.0.1:0".to_owned();
+        let url = member.client_url().to_owned();
         let mut options = GatewayOptions { listen_addr: local.clone(), ..Default::default() };
         options.cluster.endpoints = vec![url];
         let gateway = Gateway::start(options).await.unwrap();
@@ -72,7 +74,8 @@ each_target! {
         .await;
         drop(gateway);
         let address = proxy.address().to_string();
-        let (text, metrics) = ("text/plain; charset=utf-8", "text/plain; version=0.0.4");
+        let text = "text/plain; charset=utf-8";
+        let metrics = "text/plain; version=0.0.4";
         for (path, kind) in [("/health", text), ("/proxy/health", text), ("/metrics", metrics)] {
             let answer = Http::send_to(&address, "GET", path, &[], "").await;
             assert_eq!(answer.status, 200, "{path}");
@@ -181,7 +184,8 @@ each_target! {
         let proxy = behind_proxy(member, &["--enable-pprof"]).await;
         let address = proxy.url().trim_start_matches("http://");
         let profile = Http::send_to(address, "GET", "/debug/pprof/profile?seconds=1", &[], "").await;
-        let (status, bytes) = (profile.status, profile.bytes().await);
+        let status = profile.status;
+        let bytes = profile.bytes().await;
         assert_eq!((status, &bytes[..2]), (200, &b"\x1f\x8b"[..]), "compressed by gzip");
         assert_eq!(Http::send_to(address, "GET", "/debug/pprof/heap", &[], "").await.status, 501);
     }
@@ -355,7 +359,8 @@ each_target! {
         ann.kv().put(put("a", "1")).await.unwrap();
         assert_eq!(values(&watcher.events(1).await), ["a=1"]);
         let health = Http::send_to(proxy.url().trim_start_matches("http://"), "GET", "/health", &[], "").await;
-        let (status, text) = (health.status, health.body().await);
+        let status = health.status;
+        let text = health.body().await;
         assert_eq!((status, text.as_str()), (200, r#"{"health":"true","reason":""}"#));
     }
 
@@ -373,7 +378,8 @@ each_target! {
         let metrics = Http::send_to(address, "GET", "/proxy/metrics", &[], "").await.body().await;
         assert!(!metrics.contains("etcd_grpc_proxy_cache_hits_total 0"), "{metrics}");
         let health = Http::send_to(address, "GET", "/proxy/health", &[], "").await;
-        let (status, text) = (health.status, health.body().await);
+        let status = health.status;
+        let text = health.body().await;
         assert_eq!(status, 200, "{text}");
         let members = Http::send_to(address, "GET", "/metrics", &[], "").await.body().await;
         assert!(members.contains("etcd_server_has_leader 1"));

@@ -69,7 +69,9 @@ each_target! {
         for _ in 0..200 {
             let read = client.stm_with(Isolation::Serializable, async |keys| {
                 let (one, again, other) = tokio::join!(keys.get("a"), keys.get("a"), keys.get("b"));
-                let (one, again, other) = (one?, again?, other?);
+                let one = one?;
+                let again = again?;
+                let other = other?;
                 assert!(one == again && one == other, "{one:?} {again:?} {other:?}");
                 Ok::<_, Error>(())
             });
@@ -81,7 +83,8 @@ each_target! {
     async fn each_item_of_a_queue_goes_to_one_worker(member) {
         let client = connect(&member).await;
         let _compacting = keep_compacting(&client);
-        let (mut workers, mut writers) = (JoinSet::new(), JoinSet::new());
+        let mut workers = JoinSet::new();
+        let mut writers = JoinSet::new();
         for _ in 0..8 {
             let queue = client.queue("jobs");
             workers.spawn(async move {
@@ -177,7 +180,8 @@ each_target! {
         let mut waiting = JoinSet::new();
         let open = Arc::new(AtomicUsize::new(0));
         for _ in 0..20 {
-            let (barrier, open) = (barrier.clone(), open.clone());
+            let barrier = barrier.clone();
+            let open = open.clone();
             waiting.spawn(async move {
                 barrier.wait().await.unwrap();
                 assert_eq!(open.load(Ordering::SeqCst), 1, "the barrier was passed while it was held");
@@ -197,10 +201,13 @@ each_target! {
         const COUNT: usize = 5;
         let client = connect(&member).await;
         let _compacting = keep_compacting(&client);
-        let (inside, outside) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicUsize::new(0)));
+        let inside = Arc::new(AtomicUsize::new(0));
+        let outside = Arc::new(AtomicUsize::new(0));
         let mut tasks = JoinSet::new();
         for _ in 0..COUNT {
-            let (client, inside, outside) = (client.clone(), inside.clone(), outside.clone());
+            let client = client.clone();
+            let inside = inside.clone();
+            let outside = outside.clone();
             tasks.spawn(async move {
                 let session = session(&client).await;
                 for round in 1..=4 {
@@ -233,10 +240,13 @@ each_target! {
     async fn a_read_write_lock_admits_many_readers_or_one_writer(member) {
         let client = connect(&member).await;
         let _compacting = keep_compacting(&client);
-        let (readers, writers) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicUsize::new(0)));
+        let readers = Arc::new(AtomicUsize::new(0));
+        let writers = Arc::new(AtomicUsize::new(0));
         let mut tasks = JoinSet::new();
         for task in 0..6 {
-            let (client, readers, writers) = (client.clone(), readers.clone(), writers.clone());
+            let client = client.clone();
+            let readers = readers.clone();
+            let writers = writers.clone();
             tasks.spawn(async move {
                 let session = session(&client).await;
                 for turn in 0..5 {
@@ -290,7 +300,8 @@ each_target! {
                     let from = format!("account/{}", (task + turn) % ACCOUNTS);
                     let to = format!("account/{}", (task + turn * 2 + 1) % ACCOUNTS);
                     let moved = client.stm_with(level[task % 3], |keys| {
-                        let (from, to) = (from.clone(), to.clone());
+                        let from = from.clone();
+                        let to = to.clone();
                         async move {
                             keys.put(from.clone(), (balance(keys.get(from).await?) - 7).to_string());
                             keys.put(to.clone(), (balance(keys.get(to).await?) + 7).to_string());

@@ -49,7 +49,8 @@ async fn add_users(member: &Member, prefix: &'static str) -> Session {
 
 /// Ends the permission in each of the four ways. `kept` loses one role, and its token by a new password.
 async fn revoke(root: &Session, prefix: &'static str) {
-    let (mut auth, Permission { key, range_end, .. }) = (root.auth(), readable(prefix));
+    let mut auth = root.auth();
+    let Permission { key, range_end, .. } = readable(prefix);
     for name in ["ann", "kept"] {
         auth.user_revoke_role(pb::AuthUserRevokeRoleRequest { name: name.into(), role: name.into() })
             .await

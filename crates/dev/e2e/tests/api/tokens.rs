@@ -20,7 +20,8 @@ async fn prepare(member: &Member) {
     let anonymous = Session::anonymous(member);
     anonymous.add_user("ann", "ann's own").await;
     anonymous.add_role("anns").await;
-    let (key, range_end) = ("a".into(), "b".into());
+    let key = "a".into();
+    let range_end = "b".into();
     anonymous.permit("anns", Permission { perm_type: Type::Readwrite.into(), key, range_end }).await;
     anonymous.grant_role("ann", "anns").await;
     anonymous.enable("root's own").await;
@@ -141,7 +142,8 @@ async fn a_rejected_watch_has_a_reason(target: Target) {
     assert!(created.created && !created.canceled, "{created:?}");
 
     let reason = |code: &str, text: &str| format!("rpc error: code = {code} desc = {text}");
-    let (anonymous, stranger) = (Session::anonymous(&member), Session::with_token(&member, "x"));
+    let anonymous = Session::anonymous(&member);
+    let stranger = Session::with_token(&member, "x");
     may_not_watch(&anonymous, "a", &reason("InvalidArgument", "etcdserver: user name is empty")).await;
     may_not_watch(&stranger, "a", &reason("Unauthenticated", INVALID)).await;
     may_not_watch(&ann, "c", &reason("PermissionDenied", "etcdserver: permission denied")).await;

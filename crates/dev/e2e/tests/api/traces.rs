@@ -40,7 +40,8 @@ struct Collector {
 impl Collector {
     /// Starts a collector, and returns its address, too.
     async fn start() -> (Self, String) {
-        let (collector, listener) = (Self::default(), TcpListener::bind("127.0.0.1:0").await.unwrap());
+        let collector = Self::default();
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let service = TowerToHyperService::new(TraceServiceServer::new(collector.clone()));
         tokio::spawn(async move {
@@ -122,7 +123,8 @@ async fn calls_continue_the_clients_trace(target: Target) {
     member.kv().range(within(get, true)).await.unwrap();
     member.stop("TERM").await;
 
-    let (call, operation) = (collector.span("etcdserverpb.KV/Put"), collector.span("put"));
+    let call = collector.span("etcdserverpb.KV/Put");
+    let operation = collector.span("put");
     assert_eq!((hex(&call.trace_id), hex(&call.parent_span_id)), (TRACE.to_owned(), SPAN.to_owned()));
     assert_eq!(call.kind, 2, "the span of a server");
     let described = attributes(&call.attributes);
@@ -156,7 +158,8 @@ async fn calls_continue_the_clients_trace(target: Target) {
     }
 
     if target != Target::Real {
-        let (commit, apply) = (collector.span("commit"), collector.span("apply"));
+        let commit = collector.span("commit");
+        let apply = collector.span("apply");
         assert_eq!([&commit.parent_span_id, &apply.parent_span_id], [&operation.span_id; 2]);
         assert!(operation.start_time_unix_nano <= commit.start_time_unix_nano);
         assert!(commit.start_time_unix_nano <= commit.end_time_unix_nano);
@@ -198,7 +201,8 @@ fn no_response_log_line_or_span_quotes_a_password_or_a_token() {
         let mut member = traced(Target::Binary, &address, &flags).await;
         e2e::Session::anonymous(&member).enable("right").await;
         let token = member.authenticate("root", "right").await.unwrap();
-        let (root, mut said) = (format!("Authorization: {token}"), String::new());
+        let root = format!("Authorization: {token}");
+        let mut said = String::new();
         let mut send = async |method, path: &str, header: &str, body: &str| {
             let response = e2e::Http::send(
                 &member,
@@ -258,10 +262,8 @@ fn no_response_log_line_or_span_quotes_a_password_or_a_token() {
             );
         }
         member.stop("TERM").await;
-        let (log, spans) = (
-            std::fs::read_to_string(member.log()).unwrap(),
-            format!("{:?}", collector.spans.lock().unwrap()),
-        );
+        let log = std::fs::read_to_string(member.log()).unwrap();
+        let spans = format!("{:?}", collector.spans.lock().unwrap());
         assert!(
             log.contains("request stats")
                 && log.contains("\"refusal\"")
@@ -297,11 +299,12 @@ async fn requests_of_streams_have_spans(target: Target) {
     drop((renewed, watch));
     member.stop("TERM").await;
 
-    let (call, renewal) =
-        (collector.span("etcdserverpb.Lease/LeaseKeepAlive"), collector.span("lease_renew"));
+    let call = collector.span("etcdserverpb.Lease/LeaseKeepAlive");
+    let renewal = collector.span("lease_renew");
     assert_eq!(renewal.parent_span_id, call.span_id);
     assert_eq!(attributes(&renewal.attributes)["id"], "7");
-    let (call, watch) = (collector.span("etcdserverpb.Watch/Watch"), collector.span("watch"));
+    let call = collector.span("etcdserverpb.Watch/Watch");
+    let watch = collector.span("watch");
     assert_eq!(watch.parent_span_id, call.span_id);
     let expected = [
         ("fragment", "false"),

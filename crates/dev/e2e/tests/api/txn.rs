@@ -85,7 +85,8 @@ each_target! {
     async fn mismatched_and_unknown_comparisons_are_accepted(member) {
         const UNKNOWN: i32 = 9;
         member.put("a", "1").await;
-        let (version, value) = (CompareTarget::Version as i32, CompareTarget::Value as i32);
+        let version = CompareTarget::Version as i32;
+        let value = CompareTarget::Value as i32;
         for (target, result, with, holds) in [
             (version, Equal as i32, None, false),
             (version, Greater as i32, None, true),
@@ -350,9 +351,11 @@ each_target! {
             vec![put("a", value).op()],
             vec![get("a").op()],
         );
-        let (mut one, mut two) = (member.kv(), member.kv());
+        let mut one = member.kv();
+        let mut two = member.kv();
         let (first, second) = tokio::join!(one.txn(guarded("1")), two.txn(guarded("2")));
-        let (first, second) = (first.unwrap().into_inner(), second.unwrap().into_inner());
+        let first = first.unwrap().into_inner();
+        let second = second.unwrap().into_inner();
         assert!(first.succeeded ^ second.succeeded);
         let (winner, loser) = if first.succeeded { ("1", second) } else { ("2", first) };
         assert_eq!(found(&loser), [format!("a={winner}")]);

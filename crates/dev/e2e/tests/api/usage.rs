@@ -27,7 +27,8 @@ async fn usage(member: &Member, request: UsageRequest) -> UsageResponse {
 }
 
 async fn top(member: &Member, prefix: &str) -> Vec<Heat> {
-    let (prefix, separator) = (prefix.to_owned().into(), "/".into());
+    let prefix = prefix.to_owned().into();
+    let separator = "/".into();
     let request = TopRequest { prefix, separator, ..Default::default() };
     Session::anonymous(member).store().top(request).await.unwrap().into_inner().entries
 }
@@ -85,7 +86,8 @@ each_target! {
         }
         admin.add_user("ann", "secret").await;
         admin.add_role("own").await;
-        let (key, range_end) = ("tenants/ann/".into(), prefix_end("tenants/ann/"));
+        let key = "tenants/ann/".into();
+        let range_end = prefix_end("tenants/ann/");
         admin.permit("own", Permission { perm_type: Type::Readwrite.into(), key, range_end }).await;
         admin.grant_role("ann", "own").await;
         admin.enable("root").await;
@@ -123,7 +125,8 @@ each_target! {
         for all_members in [false, true] {
             let found = Session::anonymous(&member).store().builds(BuildsRequest { all_members }).await.unwrap();
             let [build] = &found.get_ref().members[..] else { panic!("{found:?}") };
-            let (git_sha, version) = (&build.git_sha, env!("CARGO_PKG_VERSION"));
+            let git_sha = &build.git_sha;
+            let version = env!("CARGO_PKG_VERSION");
             assert_eq!((build.responds, &build.version[..]), (true, version));
             let line = format!("etcd_rs_build_info{{git_sha=\"{git_sha}\",version=\"{version}\"}} 1");
             assert_eq!(metrics(&member, "etcd_rs_build_info").await, [line]);
@@ -148,7 +151,8 @@ each_target! {
         }
         for depth in [1_u8, 2, 3] {
             let expected = listed(&member, depth.into()).await;
-            let (mut found, mut from) = (Vec::new(), bytes::Bytes::new());
+            let mut found = Vec::new();
+            let mut from = bytes::Bytes::new();
             loop {
                 let page = usage(&member, UsageRequest { depth: depth.into(), limit: 3, from, ..below("/") }).await;
                 let total = page.total.unwrap();

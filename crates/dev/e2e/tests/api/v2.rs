@@ -53,7 +53,8 @@ impl Server {
             }
             None => text.to_owned(),
         };
-        let (path, form) = (format!("/v2/keys{path}"), index(form));
+        let path = format!("/v2/keys{path}");
+        let form = index(form);
         if matches!(method, "PUT" | "POST") {
             Http::send(&self.member, method, &path, &[FORM], &form).await
         } else {
@@ -189,7 +190,8 @@ fn request(random: &mut Source, writes: u64) -> (&'static str, String, String) {
 
 async fn compare(seed: u64) {
     let (ours, real) = tokio::join!(Server::start(Target::Binary), Server::start(Target::Real));
-    let (mut random, mut writes) = (Source::new(seed), 0);
+    let mut random = Source::new(seed);
+    let mut writes = 0;
     for number in 0..REQUESTS {
         let (method, path, form) = request(&mut random, writes);
         let (one, other) = tokio::join!(ours.ask(method, &path, &form), real.ask(method, &path, &form));
@@ -197,7 +199,8 @@ async fn compare(seed: u64) {
         writes = writes.max(u64::try_from(one.1).unwrap_or_default());
         if number % 10 == 0 {
             // The write wakes both if there was no earlier event.
-            let (path, from) = (["/w", "/a", "/b"][number / 10 % 3], writes.saturating_sub(random.below(20)));
+            let path = ["/w", "/a", "/b"][number / 10 % 3];
+            let from = writes.saturating_sub(random.below(20));
             let wait = format!("wait=true&waitIndex={{{from}}}");
             let waiting = tokio::join!(ours.send("GET", path, &wait), real.send("GET", path, &wait));
             for method in ["DELETE", "PUT"] {
@@ -342,7 +345,8 @@ async fn respond(member: &Member, (user, method, path, body): (&str, &str, &str,
     let headers = if user.is_empty() { vec![kind] } else { vec![kind, &*credentials] };
     let body = body.replace("OWN", member.peer_url());
     let response = Http::send(member, method, &format!("/v2{path}"), &headers, &body).await;
-    let (status, text) = (response.status, response.body().await);
+    let status = response.status;
+    let text = response.body().await;
     let mut body = serde_json::from_str(&text).unwrap_or(Value::String(text));
     without_own(&mut body);
     (status, body)
@@ -435,7 +439,8 @@ fn permissions_for_keys_apply_to_the_v2_api() {
         admin.add_user("alice", "secret").await;
         admin.add_role("open").await;
         admin.grant_role("alice", "open").await;
-        let (key, range_end) = ("__etcd_v2/open/".into(), "__etcd_v2/open0".into());
+        let key = "__etcd_v2/open/".into();
+        let range_end = "__etcd_v2/open0".into();
         let perm_type = permission::Type::Readwrite.into();
         admin.permit("open", Permission { perm_type, key, range_end }).await;
         admin.enable("secret").await;

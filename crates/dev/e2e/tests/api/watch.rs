@@ -21,7 +21,8 @@ fn on_prefix(prefix: &str) -> Create {
 fn told(events: &[Event]) -> Vec<String> {
     let text = |event: &Event| {
         let kv = event.kv.as_ref().unwrap();
-        let (key, value) = (String::from_utf8_lossy(&kv.key), String::from_utf8_lossy(&kv.value));
+        let key = String::from_utf8_lossy(&kv.key);
+        let value = String::from_utf8_lossy(&kv.value);
         match event.r#type() {
             EventType::Put => format!("PUT {key}={value} @{}", kv.mod_revision),
             EventType::Delete => format!("DELETE {key} @{}", kv.mod_revision),
@@ -374,7 +375,8 @@ mod newer {
                 member.put("a", &value.to_string()).await;
                 watcher.progress().await;
             }
-            let (mut seen, mut events) = (1, 0);
+            let mut seen = 1;
+            let mut events = 0;
             while events < 100 {
                 let response = watcher.next().await;
                 let header = response.header.unwrap().revision;

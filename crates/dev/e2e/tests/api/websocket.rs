@@ -25,7 +25,8 @@ impl JsonSocket {
     /// Sends the handshake of RFC 6455, with more lines of headers.
     pub(crate) fn open(member: &Member, path: &str, headers: &str) -> Self {
         let address = member.client_url().trim_start_matches("http://");
-        let (mut stream, mut head) = (TcpStream::connect(address).unwrap(), String::new());
+        let mut stream = TcpStream::connect(address).unwrap();
+        let mut head = String::new();
         stream.set_read_timeout(Some(CONDITION_TIMEOUT)).unwrap();
         let request = format!(
             "GET {path} HTTP/1.1\r\nHost: {address}\r\nConnection: keep-alive, Upgrade\r\nUpgrade: WebSocket\r\n\

@@ -111,7 +111,9 @@ faults! {
         let anonymous = Session::anonymous(&cluster[0]);
         prepare(&anonymous).await;
         let root = Session::login(&cluster[0], "root", "root's own").await;
-        let (done, accepted, refused) = (Arc::<AtomicBool>::default(), Arc::<AtomicU64>::default(), Arc::<AtomicU64>::default());
+        let done = Arc::<AtomicBool>::default();
+        let accepted = Arc::<AtomicU64>::default();
+        let refused = Arc::<AtomicU64>::default();
         let clients: Vec<_> = (0..3).map(|number| {
             let place = Place { number, anonymous: Session::anonymous(&cluster[number]) };
             tokio::spawn(puts(place, Arc::clone(&done), Arc::clone(&accepted), Arc::clone(&refused)))
@@ -188,7 +190,8 @@ faults! {
         cluster.network().part(3, &[away]);
         let leader = cluster.leader_other_than(away).await;
         let root = Session::login(&cluster[leader], "root", "root's own").await;
-        let (name, password) = ("ann".to_owned(), "another".to_owned());
+        let name = "ann".to_owned();
+        let password = "another".to_owned();
         let change = pb::AuthUserChangePasswordRequest { name, password, ..Default::default() };
         root.auth().user_change_password(change).await.unwrap();
         for number in 0..500 {
@@ -202,7 +205,8 @@ faults! {
     /// request. The request must still be rejected if the user cannot read one of them.
     async fn keys_of_a_lease_need_read_permission(cluster, Shape::calm()) {
         enable(cluster).await;
-        let (leader, follower) = (cluster.leader().await, cluster.follower().await);
+        let leader = cluster.leader().await;
+        let follower = cluster.follower().await;
         let root = Session::login(&cluster[leader], "root", "root's own").await;
         let ann = Session::login(&cluster[follower], "ann", "ann's own").await;
         root.lease().lease_grant(pb::LeaseGrantRequest { id: 7, ttl: 600 }).await.unwrap();
@@ -256,7 +260,8 @@ faults! {
             let create = pb::WatchCreateRequest { key: "ann/k".into(), ..Default::default() };
             crate::e2e::Watcher::open_by(&session, create).await.0
         };
-        let (mut revoked, mut kept) = (watch("ann").await, watch("root").await);
+        let mut revoked = watch("ann").await;
+        let mut kept = watch("root").await;
         cluster.network().part(3, &[away]);
         let leader = cluster.leader_other_than(away).await;
         let root = Session::login(&cluster[leader], "root", "root's own").await;

@@ -71,7 +71,8 @@ faults! {
     /// A delete resets the key's version, but not the bound.
     async fn the_key_cannot_grow_a_full_store_without_bound(cluster, small(1)) {
         fill(cluster).await;
-        let (member, value) = (&cluster[0], "9".repeat(64));
+        let member = &cluster[0];
+        let value = "9".repeat(64);
         assert!(member.kv().put(e2e::put(KEY, &"9".repeat(65))).await.is_err_and(is_full));
         let size = async || member.maintenance().status(pb::StatusRequest {}).await.unwrap().into_inner().db_size_in_use;
         let before = size().await;
@@ -95,7 +96,8 @@ faults! {
 
     /// The exemption is only from the quotas.
     async fn the_key_needs_its_permission_and_passes_no_fence(cluster, small(1)) {
-        let (member, anonymous) = (&cluster[0], Session::anonymous(&cluster[0]));
+        let member = &cluster[0];
+        let anonymous = Session::anonymous(&cluster[0]);
         fill(cluster).await;
         for user in ["apiserver", "other"] {
             anonymous.add_user(user, "secret").await;
@@ -114,7 +116,8 @@ faults! {
 
     /// The prefix is named only to a user who may read it.
     async fn the_check_says_what_fills_the_store(cluster, small(1)) {
-        let (member, anonymous) = (&cluster[0], Session::anonymous(&cluster[0]));
+        let member = &cluster[0];
+        let anonymous = Session::anonymous(&cluster[0]);
         fill(cluster).await;
         let finding = |ctl: Shell| ctl.run(&["check", "cluster"]).out.lines().find(|line| line.contains("[quota]")).unwrap().to_owned();
         let history = finding(Shell::ours(member));

@@ -270,7 +270,8 @@ faults! {
         let says = |report: &Value, text: &str| {
             named(&report["findings"], "reachability").is_some() && report["findings"].to_string().contains(text)
         };
-        let (only_small, unreachable) = ("but large ones do not", "unreachable from");
+        let only_small = "but large ones do not";
+        let unreachable = "unreachable from";
         report(&cluster[asked], |report| report["ok"] == true).await;
         for other in [asked, third] {
             cluster.network().set_between(leader, other, Weather { piece_bytes_max: 1400, ..Weather::FINE });
@@ -314,9 +315,11 @@ faults! {
 
     /// Regression: a member that waited for a core passed `cpu`, and its disk was blamed.
     async fn a_starved_member_is_named(cluster, Shape { members: 1, ..Shape::calm() }) {
-        let (member, status) = (&cluster[0], fs::read_to_string("/proc/self/status").unwrap());
+        let member = &cluster[0];
+        let status = fs::read_to_string("/proc/self/status").unwrap();
         let cores = status.lines().find_map(|line| line.strip_prefix("Cpus_allowed_list:")).unwrap();
-        let (core, process) = (cores.trim().split([',', '-']).next().unwrap(), member.process().unwrap().to_string());
+        let core = cores.trim().split([',', '-']).next().unwrap();
+        let process = member.process().unwrap().to_string();
         let threads = fs::read_dir(format!("/proc/{process}/task")).unwrap().map(|thread| thread.unwrap().file_name());
         // A thread may end meanwhile.
         Command::new("renice").arg("13").args(threads).output().unwrap();
@@ -419,7 +422,8 @@ fn the_member_that_runs_out_of_resources_is_named() {
             Cluster::stopped(Target::Binary, Shape { small_disk: Some((0, 1 << 30)), ..Shape::calm() }).await;
         cluster[1].add_flags(["--memory-limit-bytes=134217728".to_owned()]);
         // Another version is this binary with other digits.
-        let (other, version) = (cluster[2].scratch().join("etcd-rs"), env!("CARGO_PKG_VERSION"));
+        let other = cluster[2].scratch().join("etcd-rs");
+        let version = env!("CARGO_PKG_VERSION");
         fs::copy(&e2e::programs().server, &other).unwrap();
         let edit = format!("s/{}/{}/g", version.replace('.', "\\."), version.replace(char::is_numeric, "9"));
         assert!(
@@ -475,7 +479,8 @@ impl CpuLimit {
             let (_, group) = groups.find(|(names, _)| names.split(',').any(|name| name == controller))?;
             Some(Path::new("/sys/fs/cgroup").join(controller).join(group))
         };
-        let (process, quota) = (member.process().unwrap().to_string(), (percent * 1000).to_string());
+        let process = member.process().unwrap().to_string();
+        let quota = (percent * 1000).to_string();
         let (parent, files) = match own("cpu") {
             Some(parent) => (parent, vec![("cpu.cfs_quota_us", &*quota)]),
             None => (

@@ -33,7 +33,8 @@ faults! {
                 assert_eq!((response.id, response.ttl), (id, 600));
             }
         };
-        let (mut lease, mut members) = (follower.lease(), follower.cluster());
+        let mut lease = follower.lease();
+        let mut members = follower.cluster();
         let time_to_live = lease.lease_time_to_live(pb::LeaseTimeToLiveRequest { id: 1, keys: true });
         let calls =
             async { tokio::join!(join_all([1, 2, 1000].map(renew)), time_to_live, members.member_update(update)) };
@@ -48,7 +49,8 @@ faults! {
     /// Regression: the command waited for the frozen member, and failed.
     async fn quota_set_works_beside_a_frozen_member(cluster, Shape::calm()) {
         let leader = cluster.leader().await;
-        let (asked, frozen) = (&cluster[(leader + 1) % 3], &cluster[(leader + 2) % 3]);
+        let asked = &cluster[(leader + 1) % 3];
+        let frozen = &cluster[(leader + 2) % 3];
         let set = ["quota", "set", "tenant/", "1MiB"];
         frozen.signal("STOP");
         let said = Shell::ours(asked).run(&set);

@@ -79,7 +79,8 @@ faults! {
     async fn pauses_of_all_members_count_only_in_part(cluster, Shape { election: Duration::from_secs(6), ..Shape::calm() }) {
         let leader = &cluster[cluster.leader().await];
         leader.grant(1, 600).await;
-        let (began, before) = (Instant::now(), left(leader, 1).await);
+        let began = Instant::now();
+        let before = left(leader, 1).await;
         for _ in 0..2 {
             pause(cluster, Duration::from_secs(4)).await;
             leader.put("key", "the members run").await;
@@ -91,7 +92,8 @@ faults! {
     /// Regression: for an election timeout, a replaced leader answered from its own state. It declared a new lease
     /// ended, and renewed a revoked one.
     async fn a_replaced_leader_answers_no_request_about_a_lease(cluster, Shape::calm()) {
-        let (revoked, live) = (1, 2);
+        let revoked = 1;
+        let live = 2;
         let old = cluster.leader().await;
         cluster[old].grant(revoked, 60).await;
         cluster.network().feign_death(3, old);

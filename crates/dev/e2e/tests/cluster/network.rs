@@ -15,7 +15,8 @@ use crate::{HOLD_TIME, SOME, faults, under_load};
 /// stay. On a busy machine an unrelated election is possible, but not every time.
 async fn leader_stays(cluster: &Cluster, load: &Load, part: impl Fn(&Network, usize)) {
     e2e::eventually("a leader that stays", async || {
-        let (leader, follower) = (cluster.leader().await, cluster.follower().await);
+        let leader = cluster.leader().await;
+        let follower = cluster.follower().await;
         part(cluster.network(), follower);
         load.goes_on(SOME).await;
         e2e::eventually("a follower that has lost its leader", async || {
@@ -134,7 +135,8 @@ faults! {
     /// The link between the leader and one follower is blocked; both still reach the third member.
     async fn a_blocked_link_between_leader_and_follower_is_tolerated(cluster) {
         under_load(cluster, async |cluster, load| {
-            let (leader, follower) = (cluster.leader().await, cluster.follower().await);
+            let leader = cluster.leader().await;
+            let follower = cluster.follower().await;
             cluster.network().set_between(leader, follower, Weather::BLOCKED);
             load.goes_on(5 * SOME).await;
             cluster.network().heal();
@@ -205,7 +207,8 @@ faults! {
     /// A follower whose peer port is blocked gets the entries over the connections that it opens.
     async fn a_follower_with_a_blocked_peer_port_makes_a_majority(cluster) {
         under_load(cluster, async |cluster, load| {
-            let (leader, blocked) = (cluster.leader().await, cluster.follower().await);
+            let leader = cluster.leader().await;
+            let blocked = cluster.follower().await;
             let other = 3 - leader - blocked;
             cluster.network().block_port(3, blocked);
             cluster[other].kill();
@@ -219,7 +222,8 @@ faults! {
     /// A write that a follower forwarded was delayed in the network, and took effect long after its client
     /// had timed out. A real etcd does this.
     async fn a_write_that_reaches_the_leader_after_its_timeout_has_no_effect(cluster, Shape::calm()) {
-        let (leader, follower) = (cluster.leader().await, cluster.follower().await);
+        let leader = cluster.leader().await;
+        let follower = cluster.follower().await;
         cluster.network().set(follower, leader, Weather::BLOCKED);
         let mut late = tonic::Request::new(put("a", "too late"));
         late.set_timeout(Duration::from_millis(200));

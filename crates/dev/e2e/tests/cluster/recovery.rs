@@ -33,7 +33,8 @@ fn restore(cluster: &mut Cluster, number: usize, backup: &Path) {
     cluster[number].wipe();
     let all =
         cluster.numbers().map(|other| format!("{}={}", cluster[other].name(), cluster[other].peer_url()));
-    let (member, all) = (&cluster[number], all.collect::<Vec<_>>().join(","));
+    let member = &cluster[number];
+    let all = all.collect::<Vec<_>>().join(",");
     let mut restore = programs().utl();
     restore.args(["snapshot", "restore"]).arg(backup).arg("--data-dir").arg(member.data_dir());
     restore.args(["--name", member.name(), "--initial-cluster", &all]);
@@ -193,7 +194,8 @@ faults! {
     /// cluster had no quorum once another member failed.
     async fn a_follower_with_an_older_copy_of_its_directory_catches_up(cluster) {
         let follower = cluster.follower().await;
-        let (data, older) = (cluster[follower].data_dir(), cluster[follower].scratch().join("older"));
+        let data = cluster[follower].data_dir();
+        let older = cluster[follower].scratch().join("older");
         cluster[follower].kill();
         copy(&data, &older);
         cluster.launch(follower).await;

@@ -219,8 +219,10 @@ faults! {
     /// Regression: only the member that received a write compared it with its quota. Later, the other members did not in
     /// their first five seconds.
     async fn the_smallest_quota_applies_to_writes_through_any_member(cluster, small_quota()) {
-        let (small, other) = (cluster.id(0).await, &cluster[1]);
-        let (value, mut number) = (incompressible(50_000), 0);
+        let small = cluster.id(0).await;
+        let other = &cluster[1];
+        let value = incompressible(50_000);
+        let mut number = 0;
         let refusal = eventually("a refusal", async || {
             number += 1;
             // The member with the small quota keeps up.

@@ -109,7 +109,8 @@ async fn reaches(member: &Member, name: &str, value: &str) {
 const WATCHERS: &str = "etcd_debugging_mvcc_watcher_total";
 
 async fn raise_no_space(member: &Member) {
-    let (action, alarm) = (pb::alarm_request::AlarmAction::Activate.into(), pb::AlarmType::Nospace.into());
+    let action = pb::alarm_request::AlarmAction::Activate.into();
+    let alarm = pb::AlarmType::Nospace.into();
     member.maintenance().alarm(pb::AlarmRequest { action, member_id: 1, alarm }).await.unwrap();
 }
 

@@ -138,7 +138,8 @@ async fn move_leader(cluster: &Cluster, to: usize) {
 
 /// Makes one attempt.
 async fn move_settled_leader(cluster: &Cluster, to: usize) {
-    let (leader, target_id) = (settle(cluster).await, cluster.id(to).await);
+    let leader = settle(cluster).await;
+    let target_id = cluster.id(to).await;
     cluster[leader].maintenance().move_leader(MoveLeaderRequest { target_id }).await.unwrap();
     assert_eq!(cluster.leader().await, to);
 }

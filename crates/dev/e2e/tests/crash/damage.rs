@@ -40,7 +40,8 @@ impl Damage {
 }
 
 fn read(root: &Path) -> Files {
-    let (mut files, mut directories) = (Files::new(), vec![root.to_owned()]);
+    let mut files = Files::new();
+    let mut directories = vec![root.to_owned()];
     while let Some(directory) = directories.pop() {
         for path in fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path()) {
             if path.is_dir() {
@@ -99,7 +100,8 @@ async fn sweep(member: &Member, keys: i64) {
         name == "LOG" || name.starts_with("LOG.old") || name.starts_with("OPTIONS-")
     });
     let needed = needed.into_iter().filter(|name| !intact[*name].is_empty()).map(|name| vec![name]);
-    let (mut refused, mut wrong) = (0, Vec::new());
+    let mut refused = 0;
+    let mut wrong = Vec::new();
     for names in needed.chain([notes]) {
         for damage in [Damage::Missing, Damage::Empty, Damage::Cut] {
             let mut files = intact.clone();

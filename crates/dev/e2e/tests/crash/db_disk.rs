@@ -112,7 +112,8 @@ async fn deletes_free_a_disk_that_another_program_has_filled() {
 #[tokio::test]
 async fn many_deletes_leave_the_space_for_their_compaction() {
     let place = DbDisk::new(24);
-    let (db, mut groups) = (Db::open(&place.dir).await.unwrap(), 0..0);
+    let db = Db::open(&place.dir).await.unwrap();
+    let mut groups = 0..0;
     let put_group = |group: u32| {
         let names = place.value.clone();
         db.transact(move |txn| {

@@ -17,10 +17,8 @@ struct Shortage(Pid, Rlimit);
 
 impl Shortage {
     fn of(process: u32) -> Self {
-        let (pid, none) = (
-            Pid::from_raw(process.cast_signed()),
-            Rlimit { current: Some(3), ..getrlimit(Resource::Nofile) },
-        );
+        let pid = Pid::from_raw(process.cast_signed());
+        let none = Rlimit { current: Some(3), ..getrlimit(Resource::Nofile) };
         Self(pid.unwrap(), prlimit(pid, Resource::Nofile, none).unwrap())
     }
 }
@@ -60,7 +58,8 @@ fn in_own_process(body: impl Future<Output = ()>) {
 #[test]
 fn a_db_waits_for_descriptors_and_then_refuses_puts_until_it_gets_some() {
     in_own_process(async {
-        let (dir, value) = (tempfile::tempdir().unwrap(), incompressible(500_000));
+        let dir = tempfile::tempdir().unwrap();
+        let value = incompressible(500_000);
         let db = Db::builder().history(10).open(dir.path()).await.unwrap();
         let put = async || db.put("key", value.clone()).await;
         with_shortages(std::process::id(), async {
@@ -124,7 +123,8 @@ fn replicas_write_save_and_install_snapshots_between_shortages() {
             let builder = Replica::builder(config).bootstrap((id == 1).then(|| (id, url.clone())));
             (builder.change_timeout(CONDITION_TIMEOUT).listen(port).open(CommandCount(0)).await.unwrap(), url)
         };
-        let ((first, _), (second, url)) = (open(1).await, open(2).await);
+        let (first, _) = open(1).await;
+        let (second, url) = open(2).await;
         first.read(|_| ()).await.unwrap();
 
         let shortage = Shortage::of(std::process::id());
@@ -155,8 +155,10 @@ fn replicas_write_save_and_install_snapshots_between_shortages() {
 fn servers_write_flush_and_install_snapshots_between_shortages() {
     run_alone(async {
         let shape = Shape { snapshot_count: Some(10), catchup_entries: Some(1), ..Shape::calm() };
-        let (cluster, value) = (Cluster::start_with(Target::Binary, shape).await, incompressible(500_000));
-        let (leader, follower) = (cluster.leader().await, cluster.follower().await);
+        let cluster = Cluster::start_with(Target::Binary, shape).await;
+        let value = incompressible(500_000);
+        let leader = cluster.leader().await;
+        let follower = cluster.follower().await;
         cluster.network().part(3, &[follower]);
         with_shortages(cluster[leader].process().unwrap(), async {
             for _ in 0..50 {

@@ -25,7 +25,8 @@ async fn stops_for_good(directory: &str) {
     .await;
     let status = eventually("the end of a member whose disk fails", async || member.ended()).await;
     assert_eq!(status.code(), Some(1));
-    let (log, place) = (fs::read_to_string(member.log()).unwrap(), directory.display().to_string());
+    let log = fs::read_to_string(member.log()).unwrap();
+    let place = directory.display().to_string();
     let parts = [r#""level":"error""#, "Input/output error", &place];
     assert!(log.lines().any(|line| parts.iter().all(|part| line.contains(part))), "no line has {parts:?}");
 

@@ -112,7 +112,9 @@ async fn a_db_loses_nothing_that_was_seen() {
         return write_forever().await;
     }
     for (early, lies) in [(0, false), (30, false), (0, true)] {
-        let (dir, mut seen, mut has_lost) = (tempfile::tempdir().unwrap(), 0, false);
+        let dir = tempfile::tempdir().unwrap();
+        let mut seen = 0;
+        let mut has_lost = false;
         // The long runs fill the journal, and reach a compaction.
         for lines in [5, 0, 1730, 40, 2500, 0] {
             let disk = PowerFailures { early, seed: lines, lies };
@@ -139,8 +141,11 @@ async fn a_db_on_a_disk_that_fills_loses_nothing_that_was_seen() {
         return write_forever().await;
     }
     let mut source = Source::new(std::env::var("ETCD_RS_SEED").map_or(1, |seed| seed.parse().unwrap()));
-    let (mount, outside) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    let (disk, mut seen, mut refusals) = (SmallDisk::new(mount.path(), 64 << 20), 0, 0);
+    let mount = tempfile::tempdir().unwrap();
+    let outside = tempfile::tempdir().unwrap();
+    let disk = SmallDisk::new(mount.path(), 64 << 20);
+    let mut seen = 0;
+    let mut refusals = 0;
     for run in 0..10 {
         let power = PowerFailures { early: 30, seed: source.below(u64::MAX), lies: false };
         let words = [disk.inside(), power.inside(&mount.path().join("disk"), &outside.path().join("image"))];
@@ -162,10 +167,13 @@ async fn a_db_on_a_disk_that_fills_loses_nothing_that_was_seen() {
         embedder.send("open").await;
         assert!(embedder.line().await.unwrap().parse::<i64>().unwrap() >= seen, "run {run}");
         for _ in 0..6 {
-            let ((is_full, lines), before, begun) = (fill_or_free(true), seen, Instant::now());
+            let (is_full, lines) = fill_or_free(true);
+            let before = seen;
+            let begun = Instant::now();
             for line in 0.. {
                 let revision = embedder.line().await.expect("the database stays open").parse().unwrap();
-                (seen, refusals) = (seen.max(revision), refusals + u32::from(revision == 0));
+                seen = seen.max(revision);
+                refusals += u32::from(revision == 0);
                 assert!(begun.elapsed() < CONDITION_TIMEOUT, "run {run}: writes do not resume");
                 if line >= lines && (is_full || seen > before + 20) {
                     break;
@@ -249,7 +257,8 @@ impl Machine for Register {
 async fn serve_register(arguments: &str) {
     let words: Vec<_> = arguments.split(' ').collect();
     let address = |id: u64| format!("127.0.0.1:{}", words[usize::try_from(id).unwrap()]);
-    let (id, url) = (words[0].parse().unwrap(), |id| format!("http://{}", address(id)));
+    let id = words[0].parse().unwrap();
+    let url = |id| format!("http://{}", address(id));
     let config = Config { snapshot_entries: 20, keep_entries: 5, ..Config::new(id, 7, data_dir()) };
     let builder = Replica::builder(config).bootstrap((1..=3).filter(|_| id <= 3).map(|id| (id, url(id))));
     let listener = tokio::net::TcpListener::bind(address(id)).await.unwrap();
@@ -281,10 +290,13 @@ fn found(revision: i64, value: &str) -> Option<Found> {
 
 /// Writes and reads in turn. A victim is killed with a write in flight.
 async fn use_register(member: &mut Embedder, client: String, is_victim: bool, begun: Instant) -> Vec<Call> {
-    let (mut calls, now) = (Vec::new(), || u64::try_from(begun.elapsed().as_nanos()).unwrap());
+    let mut calls = Vec::new();
+    let now = || u64::try_from(begun.elapsed().as_nanos()).unwrap();
     for number in 0..if is_victim { 11 } else { 50 } {
-        let (key, value, is_put, called) =
-            ("key".to_owned(), format!("{client}-{number}"), number % 2 == 0, now());
+        let key = "key".to_owned();
+        let value = format!("{client}-{number}");
+        let is_put = number % 2 == 0;
+        let called = now();
         let (line, step) = if is_put {
             (format!("put {value}"), Step::Put(key, value))
         } else {
@@ -299,8 +311,8 @@ async fn use_register(member: &mut Embedder, client: String, is_victim: bool, be
         };
         let returned = response.map(|response| {
             let (revision, value) = response.split_once(' ').unwrap();
-            let (revision, result): (i64, fn(_) -> _) =
-                (revision.parse().unwrap(), if is_put { StepResult::Put } else { StepResult::Got });
+            let revision: i64 = revision.parse().unwrap();
+            let result: fn(_) -> _ = if is_put { StepResult::Put } else { StepResult::Got };
             let answer = Answer { succeeded: true, outcomes: vec![result(found(revision, value))] };
             Return { at: now(), revision: revision + i64::from(is_put), answer }
         });
@@ -320,7 +332,9 @@ async fn replicas_are_linearizable_with_kills_and_lost_disks() {
     if let Ok(arguments) = std::env::var(ARGUMENTS) {
         return Box::pin(serve_register(&arguments)).await;
     }
-    let (dir, begun, mut calls) = (tempfile::tempdir().unwrap(), Instant::now(), Vec::new());
+    let dir = tempfile::tempdir().unwrap();
+    let begun = Instant::now();
+    let mut calls = Vec::new();
     let ports = [(); 6].map(|()| free_port().to_string()).join(" ");
     let start = |id: usize| {
         let disk = PowerFailures { early: 20, seed: id as u64, lies: false };
@@ -334,7 +348,8 @@ async fn replicas_are_linearizable_with_kills_and_lost_disks() {
     let mut members = [1, 2, 3].map(start);
     // Each founder is killed once, and then loses its disk.
     for round in 0..6 {
-        let (victim, id) = (round % 3, round % 3 + 1);
+        let victim = round % 3;
+        let id = round % 3 + 1;
         let clients = members
             .iter_mut()
             .enumerate()

@@ -82,7 +82,8 @@ async fn load(
 
 /// Checks the data of a restarted member, and returns the first error.
 async fn check(member: &Member, acknowledged: &BTreeMap<String, i64>) -> Result<(), String> {
-    let (left, right) = (side(member, "left/").await, side(member, "right/").await);
+    let left = side(member, "left/").await;
+    let right = side(member, "right/").await;
     if left != right {
         return Err("a pair is incomplete".to_owned());
     }
@@ -146,13 +147,15 @@ async fn survives_in_compaction() {
     let mut member = Member::start_with(Target::Binary, settings).await;
     let keys: Vec<String> = (0..100).map(|number| format!("k{number:02}")).collect();
     let (live, deleted) = keys.split_at(50);
-    let (mut last, mut cut_off) = (1, 0);
+    let mut last = 1;
+    let mut cut_off = 0;
     for round in 1..=4 {
         let value = round.to_string();
         join_all(keys.iter().map(|key| member.put(key, &value))).await;
         join_all(deleted.iter().map(|key| member.delete(key))).await;
         last += 150;
-        let (mut kv, request) = (member.kv(), pb::CompactionRequest { revision: last, physical: true });
+        let mut kv = member.kv();
+        let request = pb::CompactionRequest { revision: last, physical: true };
         let compaction = tokio::spawn(async move { kv.compact(request).await });
         let past = pb::RangeRequest { revision: last - 1, ..e2e::get("k00") };
         eventually("the compaction", async || member.kv().range(past.clone()).await.err()).await;
@@ -185,7 +188,8 @@ fn a_crash_during_a_compaction_loses_no_data() {
 /// crash at any time, either the old or the new files must be valid.
 async fn survives_in_defragmentation(mut member: Member) {
     let keys: Vec<String> = (0..300).map(|number| format!("k{number:03}")).collect();
-    let (mut last, mut cut_off) = (1, 0);
+    let mut last = 1;
+    let mut cut_off = 0;
     // With fewer concurrent writes the crash comes earlier.
     for meanwhile in [300, 100, 30, 10, 3] {
         // Write new values, so that there is something to defragment.

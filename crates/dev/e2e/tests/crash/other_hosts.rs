@@ -40,7 +40,8 @@ async fn sized(member: &Member, field: &str) -> u64 {
 #[test]
 fn a_member_and_its_tools_work_on_nfs() {
     run_alone(async {
-        let (mut member, nfs) = (stopped_member(&["NFS=1"]), other_host::inside(&["NFS=1"]));
+        let mut member = stopped_member(&["NFS=1"]);
+        let nfs = other_host::inside(&["NFS=1"]);
         let ctl = |member: &Member, line: &str| {
             let mut ctl = command(&nfs, &programs().ctl);
             ctl.args(LONG_TIMEOUTS).args(["--endpoints", member.client_url()]);
@@ -143,8 +144,8 @@ fn a_proxy_on_many_cores_serves_within_a_task_limit_or_exits() {
     run_alone(async {
         let member = Member::start(Target::Binary).await;
         for (tasks, serves) in [(30, true), (3, false)] {
-            let (host, port) =
-                (other_host::inside(&["CORES=192", &format!("TASKS={tasks}")]), e2e::free_port());
+            let host = other_host::inside(&["CORES=192", &format!("TASKS={tasks}")]);
+            let port = e2e::free_port();
             let mut proxy = command(&host, &programs().server);
             proxy.args(["grpc-proxy", "start", "--endpoints", member.client_url(), "--listen-addr"]);
             let proxy = Running::new(proxy.arg(format!("127.0.0.1:{port}")));

@@ -13,7 +13,8 @@ use futures_util::future::join_all;
 /// RocksDB would not pace without our patch.
 async fn most_calls(strace_flags: &str, texts: [&str; 2]) -> [usize; 2] {
     let mut member = Member::stopped(Target::Binary);
-    let (trace, wrapper) = (member.scratch().join("trace"), member.scratch().join("etcd-rs"));
+    let trace = member.scratch().join("trace");
+    let wrapper = member.scratch().join("etcd-rs");
     let script = format!(
         "#!/bin/sh\nexec strace --daemonize --follow-forks --seccomp-bpf --decode-fds --output='{}' \
          --trace=sync_file_range,fdatasync,fsync {strace_flags} '{}' \"$@\"\n",
@@ -24,7 +25,8 @@ async fn most_calls(strace_flags: &str, texts: [&str; 2]) -> [usize; 2] {
     fs::set_permissions(&wrapper, fs::Permissions::from_mode(0o755)).unwrap();
     member.set_program(&wrapper);
     member.launch().await;
-    let (keys, value) = (Vec::from_iter((0..100).map(|key| key.to_string())), incompressible(8000));
+    let keys = Vec::from_iter((0..100).map(|key| key.to_string()));
+    let value = incompressible(8000);
     join_all(keys.iter().map(|key| member.put(key, &value))).await;
     member.maintenance().defragment(pb::DefragmentRequest {}).await.unwrap();
     let trace = fs::read_to_string(trace).unwrap();

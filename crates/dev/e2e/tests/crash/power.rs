@@ -76,7 +76,8 @@ fn a_disk_that_ignores_syncs_loses_acknowledged_writes() {
 /// Runs a program on the simulated disk for `data`, then simulates a power failure, and returns the names and
 /// contents of the remaining files.
 fn on_disk(place: &Path, program: &[&str]) -> Vec<(String, String)> {
-    let (data, image) = (place.join("data"), place.join("image"));
+    let data = place.join("data");
+    let image = place.join("image");
     let run = |program: &[&str]| {
         let words = PowerFailures::default().inside(&data, &image);
         let status = Command::new(&words[0]).args(&words[1..]).args(program).current_dir(place).status();
@@ -99,7 +100,8 @@ fn the_simulated_disk_keeps_exactly_the_synced_files() {
     let place = tempfile::TempDir::new().unwrap();
     fs::write(place.path().join("text"), "new").unwrap();
     let copy = |to: &str, how: &str| {
-        let (to, how) = (format!("of=data/{to}"), format!("conv=notrunc{how}"));
+        let to = format!("of=data/{to}");
+        let how = format!("conv=notrunc{how}");
         on_disk(place.path(), &["dd", "if=text", &to, &how, "status=none"])
     };
     assert_eq!(copy("a", ",fsync"), [], "the name was not synced");

@@ -47,7 +47,8 @@ async fn a_member_without_room_for_a_save_runs_restarts_and_saves_later() {
     let disk = SmallDisk::new(outside.path(), 64 * MIB);
     let config = Config::single(1, 7, disk.path().join("1"));
     let config = Config { snapshot_entries: 10, proposal_timeout: CONDITION_TIMEOUT, ..config };
-    let (open, mut length) = (|| Replica::builder(config.clone()).open(zeros(20 * MIB)), 20 * MIB);
+    let open = || Replica::builder(config.clone()).open(zeros(20 * MIB));
+    let mut length = 20 * MIB;
     let mut replica = open().await.unwrap();
     disk.fill_but(15 * MIB);
     for _ in 0..2 {

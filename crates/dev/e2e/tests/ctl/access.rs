@@ -90,7 +90,8 @@ fn compare(member: &Member, format: &str, lines: &[&str]) {
     let all = |program: &Path| -> Vec<Said> {
         lines.iter().map(|line| ask(program, endpoint, &format!("-w {format} {line}"), "")).collect()
     };
-    let (theirs, ours) = (all(&theirs()), all(&ours()));
+    let theirs = all(&theirs());
+    let ours = all(&ours());
     for ((line, theirs), ours) in lines.iter().zip(theirs).zip(ours) {
         // Newer servers, like ours, return an open range for the role root, which the older etcdctl prints as
         // an empty prefix.

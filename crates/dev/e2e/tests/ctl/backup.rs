@@ -162,8 +162,8 @@ async fn gauge(address: &str, name: &str) -> f64 {
 /// Raises or disarms the fence of a promotion.
 async fn fence(member: &Member, action: pb::alarm_request::AlarmAction) {
     let is_forced = action == pb::alarm_request::AlarmAction::Deactivate && member.target() != Target::Real;
-    let (member_id, alarm) =
-        (0xfe4c_ed00_0001_0001, if is_forced { pb::AlarmType::None } else { pb::AlarmType::Corrupt }.into());
+    let member_id = 0xfe4c_ed00_0001_0001;
+    let alarm = if is_forced { pb::AlarmType::None } else { pb::AlarmType::Corrupt }.into();
     member.maintenance().alarm(pb::AlarmRequest { action: action.into(), member_id, alarm }).await.unwrap();
 }
 

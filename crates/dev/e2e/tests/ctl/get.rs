@@ -35,7 +35,8 @@ each_target! {
     async fn many_keys_are_printed_like_etcdctl(member) {
         e2e::programs();
         fill(&member).await;
-        let (ours, theirs) = (Shell::ours(&member), Shell::theirs(&member));
+        let ours = Shell::ours(&member);
+        let theirs = Shell::theirs(&member);
         for format in ["simple", "json", "fields", "protobuf"] {
             let said = check(&ours, &theirs, &["get", "--prefix", "k", "-w", format]);
             assert_eq!(said.code, Some(0), "{format}: {}", said.err);

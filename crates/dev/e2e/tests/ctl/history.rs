@@ -15,10 +15,11 @@ async fn overtaken(member: &Member, words: &[&str], value: &str) -> (Option<i32>
     let command = Shell::ours(member).to(&address).start(words);
     let (mut client, _) = between.accept().await.unwrap();
     let mut server = TcpStream::connect(member.client_url().trim_start_matches("http://")).await.unwrap();
-    let ((mut from_client, mut to_client), (mut from_server, mut to_server)) =
-        (client.split(), server.split());
+    let (mut from_client, mut to_client) = client.split();
+    let (mut from_server, mut to_server) = server.split();
     let forth = async {
-        let (mut sent, mut is_changed) = (Vec::new(), false);
+        let mut sent = Vec::new();
+        let mut is_changed = false;
         loop {
             let length = from_client.read_buf(&mut sent).await.unwrap_or(0);
             if length == 0 {

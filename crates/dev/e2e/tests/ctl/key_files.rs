@@ -40,7 +40,8 @@ async fn ranges(member: &Member, words: &[&str]) -> (usize, String) {
             page.lines().find(|line| line.starts_with("grpc_server_started_total{grpc_method=\"Range\""));
         line.map_or(0, |line| line.rsplit(' ').next().unwrap().parse::<usize>().unwrap())
     };
-    let (before, output) = (started().await, Shell::ours(member).says(words));
+    let before = started().await;
+    let output = Shell::ours(member).says(words);
     (started().await - before, output)
 }
 
@@ -55,7 +56,8 @@ each_target! {
 
     /// The prefixes end before, at and after the end of a page.
     async fn ls_lists_one_level_with_counts(member) {
-        let (ctl, sizes) = (Shell::ours(&member), [254, 1, 1, 1000, 256, 2]);
+        let ctl = Shell::ours(&member);
+        let sizes = [254, 1, 1, 1000, 256, 2];
         let keys = (0..).zip(sizes).flat_map(|(at, size)| (0..size).map(move |key| format!("/a/{at}/{key}/x")));
         let keys = keys.chain(["/a/0", "/a/\u{7f}", "b"].map(str::to_owned));
         ctl.says(&["import", &input(&member, keys.map(|key| (key, String::new())))]);
@@ -78,11 +80,13 @@ each_target! {
 
     /// Regression: `export --dir` refused the keys with which APISIX marks its collections.
     async fn keys_that_name_directories_survive_as_files(member) {
-        let (ctl, dir) = (Shell::ours(&member), &member.scratch().join("out").display().to_string());
+        let ctl = Shell::ours(&member);
+        let dir = &member.scratch().join("out").display().to_string();
         for key in ["", "plugins", "plugins/", "routes/", "routes/1", "ssls/"] {
             member.put(&format!("/apisix/{key}"), &format!("of {key}")).await;
         }
-        let (before, import) = (stored(&member).await, ["import", dir, "--prefix=/apisix", "--prune"]);
+        let before = stored(&member).await;
+        let import = ["import", dir, "--prefix=/apisix", "--prune"];
         ctl.says(&["export", "/apisix", "--dir", dir]);
         assert!(ctl.says(&import).contains("0 deleted, 6 unchanged"));
         member.delete_with(e2e::delete("\0", "\0")).await;
@@ -95,7 +99,8 @@ each_target! {
 
     /// Regression: a truncated file emptied its key without a word.
     async fn an_empty_file_that_empties_a_key_is_reported(member) {
-        let (ctl, dir) = (Shell::ours(&member), &member.scratch().join("out").display().to_string());
+        let ctl = Shell::ours(&member);
+        let dir = &member.scratch().join("out").display().to_string();
         member.put("k/full", "value").await;
         member.put("k/empty", "").await;
         for name in ["out/full", "out/empty", "out/new"] {
@@ -123,7 +128,8 @@ each_target! {
         let etcdctl = if member.target() == Target::Real { Shell::theirs(&member) } else { ctl.clone() };
         for text in [exported.out, etcdctl.says(&["get", "", "--prefix", "-w", "json"])] {
             member.delete_with(e2e::delete("\0", "\0")).await;
-            let (path, before) = (file(&member, "all.json", text), member.revision().await);
+            let path = file(&member, "all.json", text);
+            let before = member.revision().await;
             assert!(ctl.says(&["import", &path]).contains("4 created"));
             assert!(ctl.says(&["import", &path]).contains("4 unchanged"));
             assert_eq!((&all().await, member.revision().await), (&expected, before + 1));
@@ -132,7 +138,8 @@ each_target! {
 
     /// Only `--prune` deletes, and it spares leased keys and other prefixes.
     async fn an_edited_directory_is_imported(member) {
-        let (ctl, dir) = (Shell::ours(&member), &member.scratch().join("out").display().to_string());
+        let ctl = Shell::ours(&member);
+        let dir = &member.scratch().join("out").display().to_string();
         for key in ["/app/a", "/app/b/c", "/app/gone", "/apple", "/app/../x", "/app/a/b"] {
             member.put(key, "old").await;
         }
@@ -189,7 +196,8 @@ each_target! {
 
     /// Another client writes the last key after the import has made its plan.
     async fn a_large_import_keeps_a_concurrent_change_and_can_be_repeated(member) {
-        let (ctl, path) = (Shell::ours(&member), input(&member, numbered(5000, "file")));
+        let ctl = Shell::ours(&member);
+        let path = input(&member, numbered(5000, "file"));
         let import = e2e::eventually("a paused import", async || {
             member.delete_with(e2e::delete("\0", "\0")).await;
             let import = ctl.start(&["import", &path]);
@@ -228,8 +236,8 @@ fn an_import_is_atomic_up_to_the_limit_of_the_cluster() {
             let member =
                 Member::start_with(Target::Binary, e2e::Settings { flags, ..Default::default() }).await;
             for count in [limit, limit + 1] {
-                let (path, before) =
-                    (input(&member, numbered(count, &count.to_string())), member.revision().await);
+                let path = input(&member, numbered(count, &count.to_string()));
+                let before = member.revision().await;
                 let said = Shell::ours(&member).run(&["import", &path]);
                 assert_eq!(
                     [member.revision().await > before + 1, said.err.contains("not atomic")],

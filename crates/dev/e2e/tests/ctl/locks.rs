@@ -68,7 +68,8 @@ impl Drop for Running {
 
 /// Waits until this number of keys with the prefix exists.
 async fn stand(member: &Member, name: &str, count: i64) {
-    let (key, end) = (format!("{name}/"), format!("{name}0"));
+    let key = format!("{name}/");
+    let end = format!("{name}0");
     let enough = async || (member.range(range(&key, &end)).await.count == count).then_some(());
     eventually("the keys of waiting clients", enough).await;
 }
@@ -140,8 +141,8 @@ async fn commands(member: &Member) {
         stand(member, "l", 0).await;
     }
     let failing = ["lock", "l", "--", "sh", "-c", "exit 7"];
-    let ((ours_code, _, ours_error), (_, _, theirs_error)) =
-        (says(&ours(), member, &failing), says(&theirs(), member, &failing));
+    let (ours_code, _, ours_error) = says(&ours(), member, &failing);
+    let (_, _, theirs_error) = says(&theirs(), member, &failing);
     assert_eq!((&*ours_error, &*theirs_error), ("Error: exit status 7", "Error: exit status 7"));
     // Since 3.5. Older versions always exit with 1.
     assert_eq!(ours_code, Some(7));
@@ -151,7 +152,8 @@ async fn commands(member: &Member) {
 }
 
 async fn all(member: Member) {
-    let (ours, theirs) = (ours(), theirs());
+    let ours = ours();
+    let theirs = theirs();
     for pair in [[&ours, &theirs], [&theirs, &ours]] {
         locks(&member, pair).await;
         elections(&member, pair).await;
@@ -277,7 +279,8 @@ fn a_command_outlasts_a_hangup_and_refused_renewals_until_the_ttl_has_passed() {
         {
             shell.says(words);
         }
-        let (shell, begun) = (shell.with(&["--user=root:old"]), std::time::Instant::now());
+        let shell = shell.with(&["--user=root:old"]);
+        let begun = std::time::Instant::now();
         let holder =
             shell.start(&["lock", "--ttl=9", "l", "--", "sh", "-c", "sleep 1; echo ready; exec sleep 999"]);
         assert_eq!(holder.line(), "ready");
@@ -297,7 +300,8 @@ fn a_command_that_ignores_sigterm_is_killed_and_other_processes_stay() {
     run(Target::Binary, async |member| {
         let script = r#"(until [ -e gate ]; do sleep 0.1 || exit; done; echo stayed) &
             exec "$@" lock --ttl=600 l -- sh -c 'trap "" TERM; echo $ETCD_LOCK_KEY; sleep 999'"#;
-        let (client, mut shell) = (command(&ours(), &member, &[]), Command::new("sh"));
+        let client = command(&ours(), &member, &[]);
+        let mut shell = Command::new("sh");
         shell.args(["-c", script, "sh"]).arg(client.get_program()).args(client.get_args());
         let holder = e2e::Running::new(shell.current_dir(member.scratch()));
         member.delete(&holder.line()).await;
@@ -312,7 +316,8 @@ fn a_command_that_ignores_sigterm_is_killed_and_other_processes_stay() {
 #[test]
 fn a_restart_within_the_ttl_leaves_the_command_alone() {
     run(Target::Binary, async |mut member| {
-        let (shell, gate) = (e2e::Shell::ours(&member), member.scratch().join("gate"));
+        let shell = e2e::Shell::ours(&member);
+        let gate = member.scratch().join("gate");
         let script = r#"cut -d' ' -f5 /proc/$$/stat /proc/$PPID/stat; until [ -e "$0" ]; do sleep 0.1; done"#;
         let holder =
             shell.start(&["lock", "--ttl=600", "l", "--", "sh", "-c", script, gate.to_str().unwrap()]);

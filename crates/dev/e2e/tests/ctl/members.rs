@@ -132,8 +132,10 @@ async fn move_leadership(target: Target) {
         cluster.client_urls().iter().map(|url| url.trim_start_matches("http://").to_owned()).collect();
     let everybody = urls.join(",");
     for program in [theirs(), ours()] {
-        let (from, to) = (cluster.leader().await, cluster.follower().await);
-        let (from_id, to_id) = (cluster.id(from).await, cluster.id(to).await);
+        let from = cluster.leader().await;
+        let to = cluster.follower().await;
+        let from_id = cluster.id(from).await;
+        let to_id = cluster.id(to).await;
         let said = ask(&program, &everybody, &format!("move-leader {to_id:x}"), "");
         assert_eq!(
             said.output,
@@ -142,7 +144,8 @@ async fn move_leadership(target: Target) {
         );
         assert_eq!(cluster.leader_other_than(from).await, to);
     }
-    let (leader, follower) = (cluster.leader().await, cluster.follower().await);
+    let leader = cluster.leader().await;
+    let follower = cluster.follower().await;
     let target = cluster.id(follower).await;
     for (endpoint, target) in [(follower, target), (leader, 1)] {
         let line = format!("move-leader {target:x}");

@@ -107,7 +107,8 @@ each_target! {
 #[test]
 fn the_status_table_has_the_version_of_etcd_rs() {
     run_alone(async {
-        let (ours, real) = (Member::start(Target::Binary).await, Member::start(Target::Real).await);
+        let ours = Member::start(Target::Binary).await;
+        let real = Member::start(Target::Real).await;
         let last_cells = |endpoints: &str| -> Vec<String> {
             let table = Shell::ours(&ours).to(endpoints).says(&["endpoint", "status", "-w=table"]);
             table.lines().filter_map(|line| Some(line.rsplit('|').nth(1)?.trim().to_owned())).collect()
@@ -143,7 +144,8 @@ fn the_added_commands_for_files_print_json() {
 #[test]
 fn a_snapshot_to_a_dash_is_refused_unless_that_is_a_path() {
     etcd_rs_e2e::run(Target::Binary, async |member| {
-        let (shell, dir) = (Shell::ours(&member), tempfile::tempdir().unwrap());
+        let shell = Shell::ours(&member);
+        let dir = tempfile::tempdir().unwrap();
         let mut offline = std::process::Command::new(&programs().utl);
         offline.args(["snapshot", "save", "data", "-"]);
         for mut command in [

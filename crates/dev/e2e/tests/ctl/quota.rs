@@ -123,7 +123,8 @@ each_target! {
         ] {
             ctl.says(line);
         }
-        let (root, ann) = (ctl.clone().with(&["--user=root:root"]), ctl.clone().with(&["--user=ann:ann"]));
+        let root = ctl.clone().with(&["--user=root:root"]);
+        let ann = ctl.clone().with(&["--user=ann:ann"]);
         root.says(&["quota", "set", "t", "1MB"]);
         for line in [&["quota", "set", "t", "2MB"][..], &["quota", "remove", "t"]] {
             assert_eq!(ann.run(line).err, "Error: etcdserver: permission denied\n", "{line:?}");

@@ -54,7 +54,8 @@ fn add_flags(program: &Path, words: &[&str], found: &mut BTreeSet<String>) {
 
 #[test]
 fn commands_and_flags() {
-    let (mut found, programs) = (BTreeSet::new(), programs());
+    let mut found = BTreeSet::new();
+    let programs = programs();
     for program in [&programs.server, &programs.ctl, &programs.utl] {
         add_flags(program, &[], &mut found);
     }
@@ -97,7 +98,8 @@ fn metrics() {
     run_alone(async {
         let cluster = Cluster::start_with(Target::Binary, Shape { members: 2, ..Shape::calm() }).await;
         let leader = &cluster[cluster.leader().await];
-        let (url, shell) = (leader.client_url(), Shell::ours(leader));
+        let url = leader.client_url();
+        let shell = Shell::ours(leader);
         leader.put("app/a", "1").await;
         shell.says(&["quota", "set", "app/", "--keys=5"]);
         let mut standby = Member::stopped(Target::Binary);

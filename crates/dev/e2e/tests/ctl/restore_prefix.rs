@@ -62,7 +62,8 @@ each_target! {
             prev_kv: true,
             ..Default::default()
         };
-        let (mut source, mut events) = (Watcher::open(&member, watch.clone()).await.0, Vec::<api::mvccpb::Event>::new());
+        let mut source = Watcher::open(&member, watch.clone()).await.0;
+        let mut events = Vec::<api::mvccpb::Event>::new();
         while events.last().is_none_or(|last| last.kv.as_ref().unwrap().mod_revision < revision) {
             events.extend(source.next().await.events);
         }
@@ -94,7 +95,8 @@ each_target! {
         let snapshot = save(&member, &[]);
         // The last revision has an event in one, and none in the other.
         for prefix in ["/b/", "/a/"] {
-            let (part, mut standby) = (restore(Target::Binary, &snapshot, &["--prefix", prefix]).await, Member::stopped(Target::Binary));
+            let part = restore(Target::Binary, &snapshot, &["--prefix", prefix]).await;
+            let mut standby = Member::stopped(Target::Binary);
             standby.add_flags([format!("--standby-of={}", part.client_url())]);
             for value in ["first", "after a restart"] {
                 standby.launch().await;
@@ -129,7 +131,8 @@ each_target! {
     /// The other prefixes do not excuse it.
     async fn a_prefix_without_keys_is_an_error_and_leaves_no_directory(member) {
         member.put("/a/1", "").await;
-        let (file, top) = (save(&member, &[]), member.scratch().join("new"));
+        let file = save(&member, &[]);
+        let top = member.scratch().join("new");
         let dir = format!("--data-dir={}/below", top.display());
         let said = Shell::ours(&member).run(&["snapshot", "restore", file.to_str().unwrap(), &dir, "--prefix=/a/", "--prefix=/typo"]);
         assert!(said.code == Some(1) && said.err.contains("no key with the prefix \"/typo\""), "{said:?}");

@@ -129,7 +129,8 @@ fn same(target: Target, lines: &[Line]) {
         let mut ours = Console::new(Shell::ours(&for_ours), &for_ours, "console");
         let mut complaints = String::new();
         for (line, apart) in lines {
-            let (their_said, our_said) = (theirs.run(line), ours.run(line));
+            let their_said = theirs.run(line);
+            let our_said = ours.run(line);
             let their_seen = Seen::new(&theirs, &their_said);
             let our_seen = Seen::new(&ours, &our_said);
             complaints += &judged(line, apart.at(target), &their_seen, &our_seen);

@@ -34,7 +34,8 @@ fn the_client_shows_no_secret() {
     programs();
     run(Target::Binary, async |member| {
         Session::anonymous(&member).enable(MARKER).await;
-        let (url, dir) = (member.client_url(), member.scratch());
+        let url = member.client_url();
+        let dir = member.scratch();
         let ctl = |line: &str, variables: &[(&str, &str)]| {
             let defaults = [
                 ("ETCDCTL_ENDPOINTS", url),

@@ -28,7 +28,8 @@ each_target! {
     /// A new password must be typed twice, a login password once, both without echo.
     async fn password_prompts_have_no_echo(member) {
         e2e::programs();
-        let (first, again) = ("Password of alice: ", "Type password of alice again for confirmation: ");
+        let first = "Password of alice: ";
+        let again = "Type password of alice again for confirmation: ";
         let (code, text) =
             answers(sit_at(&member, &["user", "add", "alice"]), &[(first, "secret1"), (again, "secret1")]).await;
         assert_eq!((code, &*text), (Some(0), &*format!("{first}\r\n{again}\r\nUser alice created\r\n")));

@@ -88,7 +88,8 @@ To keep it small, start the members with --auto-compaction-retention.
             (has_table && found["clients"].is_array()).then_some(found)
         })
         .await;
-        let (entry, client) = (&found["entries"][0], &found["clients"][0]);
+        let entry = &found["entries"][0];
+        let client = &found["clients"][0];
         assert!(entry["refused"].as_f64() > Some(0.0) && entry["heat"]["writes"].is_null(), "{found}");
         assert_eq!(client["refused"], entry["refused"]);
         assert!(client["address"].as_str().unwrap().starts_with("127."), "{found}");
@@ -126,7 +127,8 @@ To keep it small, start the members with --auto-compaction-retention.
 
     /// Regression: the titles scrolled out of a terminal. A pipe still gets all rows, and whole names.
     async fn top_fits_a_terminal_as_it_is_resized(member) {
-        let (ctl, long) = (Shell::ours(&member), "long".repeat(50));
+        let ctl = Shell::ours(&member);
+        let long = "long".repeat(50);
         // The rates cover only ten seconds, so each attempt writes again.
         let write = async || {
             member.txn(Vec::new(), (0..30).map(|key| e2e::put(&format!("{long}{key}"), "v").op()).collect(), Vec::new()).await

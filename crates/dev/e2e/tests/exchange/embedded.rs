@@ -11,7 +11,8 @@ use crate::{migrate, restore, restored, save, status, succeeded};
 
 /// Compares the keys at each revision, and the number of leases.
 async fn assert_same(db: &Db, member: &Member) {
-    let (status, session) = (db.status().await.unwrap(), admin(member).await);
+    let status = db.status().await.unwrap();
+    let session = admin(member).await;
     for revision in (status.compact_revision - 1).max(1)..=status.revision + 1 {
         let mut request = range("\0", "\0");
         request.revision = revision;
@@ -28,7 +29,8 @@ async fn assert_same(db: &Db, member: &Member) {
 fn the_data_of_a_db_moves_into_a_cluster_and_back() {
     run_alone(async {
         let dir = tempfile::tempdir().unwrap();
-        let (db, file) = (Db::open(dir.path().join("db")).await.unwrap(), dir.path().join("snapshot"));
+        let db = Db::open(dir.path().join("db")).await.unwrap();
+        let file = dir.path().join("snapshot");
         let lease = db.grant(Duration::from_secs(3600)).await.unwrap();
         for number in 0..20 {
             let write = db.transact(move |txn| {

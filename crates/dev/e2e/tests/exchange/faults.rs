@@ -84,11 +84,12 @@ async fn cutting(member: &Member, after: usize) -> String {
         while let Ok((client, _)) = listener.accept().await {
             let member = TcpStream::connect(&to).await.unwrap();
             tokio::spawn(async move {
-                let ((mut client_in, mut client_out), (mut member_in, mut member_out)) =
-                    (client.into_split(), member.into_split());
+                let (mut client_in, mut client_out) = client.into_split();
+                let (mut member_in, mut member_out) = member.into_split();
                 let asking =
                     tokio::spawn(async move { tokio::io::copy(&mut client_in, &mut member_out).await });
-                let (mut sent, mut buffer) = (0, vec![0; 16 << 10]);
+                let mut sent = 0;
+                let mut buffer = vec![0; 16 << 10];
                 while sent < after {
                     let Ok(bytes @ 1..) = member_in.read(&mut buffer).await else { break };
                     if client_out.write_all(&buffer[..bytes]).await.is_err() {

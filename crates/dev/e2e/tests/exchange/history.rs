@@ -79,7 +79,8 @@ async fn alarm(session: &Session, action: AlarmAction) {
 async fn change_users(session: &Session, source: &mut Source) {
     let mut auth = session.auth();
     for _ in 0..12 {
-        let (user, role) = (format!("u{}", source.below(4)), format!("r{}", source.below(4)));
+        let user = format!("u{}", source.below(4));
+        let role = format!("r{}", source.below(4));
         let key = format!("k{}", source.below(5));
         let range_end = if source.below(2) == 0 { String::new() } else { "z".to_owned() };
         match source.below(12) {
@@ -100,14 +101,16 @@ async fn change_users(session: &Session, source: &mut Source) {
             10 => {
                 let types = [Type::Read, Type::Write, Type::Readwrite];
                 let perm_type = types[usize::try_from(source.below(3)).unwrap()];
-                let (key, range_end) = (key.into(), range_end.into());
+                let key = key.into();
+                let range_end = range_end.into();
                 let perm = Some(Permission { perm_type: perm_type.into(), key, range_end });
                 drop(
                     auth.role_grant_permission(pb::AuthRoleGrantPermissionRequest { name: role, perm }).await,
                 );
             }
             _ => {
-                let (key, range_end) = (key.into(), range_end.into());
+                let key = key.into();
+                let range_end = range_end.into();
                 let request = pb::AuthRoleRevokePermissionRequest { role, key, range_end };
                 drop(auth.role_revoke_permission(request).await);
             }

@@ -58,7 +58,8 @@ fn a_restored_directory_is_converted_once_and_the_original_is_kept() {
         let (etcd, snapshot) = snapshot().await;
         let all = e2e::range("\0", "\0");
         let mut member = restored(&snapshot, &[]);
-        let (dir, aside) = (member.data_dir(), member.scratch().to_owned());
+        let dir = member.data_dir();
+        let aside = member.scratch().to_owned();
         member.launch().await;
         assert_eq!(member.range(all.clone()).await.kvs, etcd.range(all.clone()).await.kvs);
         // Regression: the revision stayed, so a client that had seen later writes kept them.
@@ -181,10 +182,13 @@ fn a_conversion_that_is_killed_at_any_file_operation_is_finished_by_the_next_sta
     run_alone(async {
         let (_etcd, snapshot) = snapshot().await;
         let mut member = restored(&snapshot, &[]);
-        let (dir, original) = (member.data_dir(), member.scratch().join("original"));
+        let dir = member.data_dir();
+        let original = member.scratch().join("original");
         fs::rename(&dir, &original).unwrap();
         let mut checked = std::collections::BTreeSet::new();
-        let (mut was_between_renames, mut operation, mut misses) = (false, 0, 0);
+        let mut was_between_renames = false;
+        let mut operation = 0;
+        let mut misses = 0;
         loop {
             operation += 1;
             drop(fs::remove_dir_all(&dir));
@@ -200,7 +204,8 @@ fn a_conversion_that_is_killed_at_any_file_operation_is_finished_by_the_next_sta
                     break;
                 }
                 // RocksDB's threads change the number of operations a little, so a sweep can miss one moment.
-                (operation, misses) = (operation - 8, misses + 1);
+                operation -= 8;
+                misses += 1;
                 assert!(misses < 10, "no kill has come between the two renames");
                 continue;
             }

@@ -49,7 +49,8 @@ pub(crate) fn outline(dir: &Path) -> BTreeSet<(String, u64)> {
 /// Runs `line` in copies of the directory `before` of `source`. The command creates or changes `result`, and `check`
 /// prints the contents of that.
 async fn sweep(source: &Member, line: &str, result: &str, check: &str) {
-    let (before, dir) = (source.scratch().join("before"), source.scratch().join("work"));
+    let before = source.scratch().join("before");
+    let dir = source.scratch().join("work");
     fs::create_dir_all(&before).unwrap();
     let reset = || {
         drop(fs::remove_dir_all(&dir));

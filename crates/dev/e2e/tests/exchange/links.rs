@@ -25,7 +25,8 @@ fn a_snapshot_is_restored() {
     run_alone(async {
         let source = Member::start(Target::Binary).await;
         source.put("a", "value").await;
-        let (mut member, trace) = (Member::stopped(Target::Binary), source.scratch().join("trace"));
+        let mut member = Member::stopped(Target::Binary);
+        let trace = source.scratch().join("trace");
         // The place that etcd uses by default.
         let wal_dir = format!("--wal-dir={}/member/wal", member.data_dir().display());
         let mut restore = without_links(&trace);
@@ -48,12 +49,14 @@ fn a_leader_sends_its_state() {
     run_alone(async {
         let shape = Shape { snapshot_count: Some(20), catchup_entries: Some(1), ..Shape::calm() };
         let mut cluster = Cluster::start_with(Target::Binary, shape).await;
-        let (leader, late) = (cluster.leader().await, cluster.follower().await);
+        let leader = cluster.leader().await;
+        let late = cluster.follower().await;
         cluster[late].kill();
         for number in 0..200 {
             cluster[leader].put("a", &number.to_string()).await;
         }
-        let (trace, process) = (cluster[leader].scratch().join("trace"), cluster[leader].process().unwrap());
+        let trace = cluster[leader].scratch().join("trace");
+        let process = cluster[leader].process().unwrap();
         let _tracer = Running::new(without_links(&trace).arg(format!("--attach={process}")));
         let is_traced = || {
             let tasks = fs::read_dir(format!("/proc/{process}/task")).unwrap().flatten();

@@ -259,7 +259,8 @@ each_target! {
         let path = member.scratch().join("moment");
         fs::write(&path, pieces.iter().flat_map(|piece| piece.blob.to_vec()).collect::<Vec<u8>>()).unwrap();
         let restored = restore(Target::Binary, &path, &[]).await;
-        let (a, b) = (restored.get("a").await, restored.get("b").await);
+        let a = restored.get("a").await;
+        let b = restored.get("b").await;
         let values = |kv: Option<api::mvccpb::KeyValue>| kv.map(|kv| (kv.value, kv.mod_revision, kv.version));
         assert_eq!(values(a), values(b));
     }
@@ -357,7 +358,8 @@ fn every_accepted_name_of_a_user_or_role_fits_into_a_snapshot() {
     run_alone(async {
         let member = Member::start(Target::Binary).await;
         let session = Session::anonymous(&member);
-        let (longest, name) = ("n".repeat(32_768), "n".repeat(32_769));
+        let longest = "n".repeat(32_768);
+        let name = "n".repeat(32_769);
         let role = session.auth().role_add(pb::AuthRoleAddRequest { name: name.clone() }).await.map(drop);
         let user = session.auth().user_add(pb::AuthUserAddRequest { name, ..Default::default() }).await;
         for refused in [role.unwrap_err(), user.unwrap_err()] {

@@ -73,7 +73,8 @@ async fn migrates(etcd: &mut Member) -> (Member, Output) {
     assert!(state_of(&etcd.data_dir()) == before, "the source is unchanged");
     ours.launch().await;
     etcd.launch().await;
-    let (theirs, mine) = (admin(etcd).await, admin(&ours).await);
+    let theirs = admin(etcd).await;
+    let mine = admin(&ours).await;
     assert_eq!(seen(&mine).await, seen(&theirs).await, "the same state as in etcd");
     assert_eq!(ids(&mine).await, ids(&theirs).await, "the IDs are kept");
     (ours, output)

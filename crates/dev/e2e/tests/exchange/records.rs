@@ -42,7 +42,8 @@ fn records(snapshot: &Path) -> Vec<String> {
 
 /// Checks that two snapshots have the same records.
 pub(crate) fn same_records(theirs: &Path, ours: &Path, what: &str) {
-    let (theirs, ours) = (records(theirs), records(ours));
+    let theirs = records(theirs);
+    let ours = records(ours);
     // Report only the first difference.
     let differs = theirs.iter().zip(&ours).find(|(theirs, ours)| theirs != ours);
     assert_eq!(differs, None, "{what}");

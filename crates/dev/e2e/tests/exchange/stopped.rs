@@ -45,7 +45,8 @@ async fn seen_after_restore(source: &Path) -> Vec<String> {
 fn a_killed_member_gives_every_acknowledged_write_and_keeps_its_files() {
     run_alone(async {
         let mut member = Member::start(Target::Binary).await;
-        let (dir, file) = (member.data_dir(), member.scratch().join("saved"));
+        let dir = member.data_dir();
+        let file = member.scratch().join("saved");
         let (code, error) = failure(&save(&dir, &file, &["--timeout=10ms"]));
         assert!(code == 2 && error.contains("stop the server first"), "{error}");
         let [_, expected] = killed_after_a_restart(&mut member).await;
@@ -67,7 +68,8 @@ fn a_killed_member_gives_every_acknowledged_write_and_keeps_its_files() {
 fn a_removed_or_diverged_member_can_be_restored() {
     run_alone(async {
         let mut cluster = Cluster::start(Target::Binary).await;
-        let (leader, follower) = (cluster.leader().await, cluster.follower().await);
+        let leader = cluster.leader().await;
+        let follower = cluster.follower().await;
         cluster[follower].put("k", "v").await;
         let request = pb::MemberRemoveRequest { id: cluster.id(follower).await };
         eventually("the removal", async || cluster[leader].cluster().member_remove(request).await.ok()).await;
@@ -87,11 +89,13 @@ fn a_removed_or_diverged_member_can_be_restored() {
 fn a_separate_log_is_found_and_is_left_out_only_on_request() {
     run_alone(async {
         let disk = tempfile::tempdir().unwrap();
-        let (wal_dir, moved) = (disk.path().join("wal"), disk.path().join("moved"));
+        let wal_dir = disk.path().join("wal");
+        let moved = disk.path().join("moved");
         let flags = vec![&*format!("--wal-dir={}", wal_dir.display()).leak()].leak();
         let mut member = Member::start_with(Target::Binary, Settings { flags, ..Settings::default() }).await;
         let [flushed, acknowledged] = killed_after_a_restart(&mut member).await;
-        let (dir, file) = (member.data_dir(), member.scratch().join("saved"));
+        let dir = member.data_dir();
+        let file = member.scratch().join("saved");
         assert_eq!(seen_after_restore(&dir).await, acknowledged);
 
         fs::rename(&wal_dir, &moved).unwrap();
@@ -119,7 +123,8 @@ fn a_damaged_log_gives_its_intact_beginning_only_on_request() {
             member.put(key, "v").await;
         }
         member.kill();
-        let (dir, file) = (member.data_dir(), member.scratch().join("saved"));
+        let dir = member.data_dir();
+        let file = member.scratch().join("saved");
         let files = fs::read_dir(dir.join("member/log")).unwrap().map(|entry| entry.unwrap().path());
         let wal = files.filter(|path| path.extension() == Some("log".as_ref())).max().unwrap();
         let at = fs::read(&wal).unwrap().windows(7).position(|window| window == b"damaged").unwrap();

@@ -146,11 +146,13 @@ async fn launch_all(members: &mut [Member]) {
 
 /// Writes through all members while `work` runs. Returns the key and the revision of each acknowledged write.
 async fn writing(members: &mut [Member], work: impl AsyncFnOnce(&mut [Member])) -> Vec<(String, i64)> {
-    let (mut clients, mut acknowledged): (Vec<_>, _) = (members.iter().map(Member::kv).collect(), Vec::new());
+    let mut clients: Vec<_> = members.iter().map(Member::kv).collect();
+    let mut acknowledged = Vec::new();
     let writer = async {
         let round = free_port();
         for number in 0.. {
-            let (key, count) = (format!("w/{round}/{number}"), clients.len());
+            let key = format!("w/{round}/{number}");
+            let count = clients.len();
             let putting =
                 tokio::time::timeout(Duration::from_secs(1), clients[number % count].put(put(&key, "")));
             if let Ok(Ok(response)) = putting.await {
@@ -182,7 +184,8 @@ async fn have_all(members: &[Member], acknowledged: &[(String, i64)]) {
 /// With users, leases, a history, a configuration file, a separate log, and systemd's socket.
 async fn sole_member_there_and_back() {
     let mut member = Member::stopped(Target::Real);
-    let (file, wal) = (member.scratch().join("etcd.yaml"), member.scratch().join("wal"));
+    let file = member.scratch().join("etcd.yaml");
+    let wal = member.scratch().join("wal");
     let settings = format!(
         "data-dir: {}\nwal-dir: {}\nlisten-client-urls: {client}\nadvertise-client-urls: {client}\nlisten-peer-urls: {peer}\n\
          initial-advertise-peer-urls: {peer}\ninitial-cluster: default={peer}\nbcrypt-cost: 4\n",
@@ -196,7 +199,8 @@ async fn sole_member_there_and_back() {
     member.launch().await;
     Session::anonymous(&member).add_user("ann", "secret").await;
     Session::anonymous(&member).enable("root").await;
-    let (mut source, old_ids) = (Source::new(3), ids(&member).await);
+    let mut source = Source::new(3);
+    let old_ids = ids(&member).await;
     write_with_users(&admin(&member).await, &mut source).await;
     let expected = seen(&admin(&member).await).await;
 
@@ -257,7 +261,8 @@ async fn sole_member_there_and_back() {
 /// With peer certificates, a writer, and the v2 API if etcd has it.
 async fn three_members_there_and_back() {
     let (mut members, flags): (Vec<Member>, Vec<_>) = cluster(3, 3, "https").into_iter().unzip();
-    let (certificates, has_v2) = (members[0].scratch().join("tls"), real_is_before("3.6"));
+    let certificates = members[0].scratch().join("tls");
+    let has_v2 = real_is_before("3.6");
     let make_certs = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../contrib/make-certs");
     succeeded(&Command::new(make_certs).arg(&certificates).output().unwrap());
     for member in &mut members {
@@ -401,7 +406,8 @@ fn a_crash_loses_no_write_and_a_member_that_has_missed_the_decision_follows_it()
 #[test]
 fn diverged_members_keep_etcd_and_a_swap_without_a_majority_is_undone() {
     run_alone(async {
-        let (original, mut members) = (Member::start(Target::Real).await, Vec::new());
+        let original = Member::start(Target::Real).await;
+        let mut members = Vec::new();
         for (mut member, flags) in cluster(2, 2, "http") {
             original.put("k", &flags[0]).await;
             let mut restore = Command::new(real_utl());

@@ -114,7 +114,8 @@ fn keys_and_users_of_the_v2_api_are_migrated_and_restored_with_their_indexes() {
         write(&etcd, &mut random).await;
         let (index, _) = ask(&etcd, "PUT", "/keys/last", "value=1").await;
         let expected = state(&etcd).await;
-        let (nodes, users) = (&expected[0]["node"]["nodes"], &expected[2]["users"]);
+        let nodes = &expected[0]["node"]["nodes"];
+        let users = &expected[2]["users"];
         assert!(nodes.as_array().unwrap().len() > 1 && users.as_array().unwrap().len() == 2, "{expected:?}");
         let files = std::fs::read_dir(etcd.data_dir().join("member/snap")).unwrap();
         let names: Vec<_> = files.map(|file| file.unwrap().file_name()).collect();

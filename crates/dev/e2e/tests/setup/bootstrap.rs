@@ -224,10 +224,12 @@ fn ids_depend_only_on_urls_and_token() {
         real.start(&flags);
         let expected = real.peer("/members").await;
         assert!(expected.body.contains("\"name\":\"c\""), "{expected:?}");
-        let (client_url, peer_url) = (real.client_url.clone(), real.peer_url.clone());
+        let client_url = real.client_url.clone();
+        let peer_url = real.peer_url.clone();
         drop(real);
         let mut ours = Server::new(Target::Binary, "a");
-        (ours.client_url, ours.peer_url) = (client_url, peer_url);
+        ours.client_url = client_url;
+        ours.peer_url = peer_url;
         ours.start(&flags);
         let found = ours.peer("/members").await;
         assert_eq!(found.cluster_id(), expected.cluster_id());
@@ -299,10 +301,8 @@ async fn rejects_contradictory_flags(target: Target) {
     elsewhere.refuses(&["--initial-cluster=a=http://127.0.0.1:1"], &text).await;
     let mut unlisted = server();
     let own = unlisted.peer_url.clone();
-    let (all, advertised) = (
-        format!("--initial-cluster=a={own}"),
-        format!("--initial-advertise-peer-urls={own},http://127.0.0.1:1"),
-    );
+    let all = format!("--initial-cluster=a={own}");
+    let advertised = format!("--initial-advertise-peer-urls={own},http://127.0.0.1:1");
     let text = format!(
         "--initial-advertise-peer-urls has http://127.0.0.1:1 but missing from --initial-cluster=a=http://127.0.0.1:1,a={own}"
     );
@@ -455,7 +455,8 @@ fn initial_members_can_use_the_discovery_service() {
         // The IDs are the same as with `--initial-cluster` and the same token.
         let mut listed = Server::new(Target::Binary, "a");
         servers[0].stop().await;
-        (listed.client_url, listed.peer_url) = (servers[0].client_url.clone(), servers[0].peer_url.clone());
+        listed.client_url = servers[0].client_url.clone();
+        listed.peer_url = servers[0].peer_url.clone();
         servers.clear();
         listed.start(&[&all, "--initial-cluster-token=a-token"]);
         let cluster = format!("{:x}", ids[0].cluster_id);

@@ -189,7 +189,8 @@ fn run_page(name: &str) {
 
     for (number, step) in steps.iter().enumerate() {
         let read = |file| fs::read_to_string(place(number).join(file)).unwrap_or_default();
-        let (code, output) = (read("code"), read("output"));
+        let code = read("code");
+        let output = read("output");
         let report = format!(
             "{name}:{}: {}exit code {code}{output}{}",
             step.line,

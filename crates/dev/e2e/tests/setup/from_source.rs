@@ -14,8 +14,8 @@ struct Checkout(TempDir);
 
 impl Checkout {
     fn new() -> Self {
-        let (checkout, root) =
-            (Self(TempDir::new().unwrap()), Path::new(env!("CARGO_MANIFEST_DIR")).join("../../.."));
+        let checkout = Self(TempDir::new().unwrap());
+        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../..");
         for name in ["Makefile", "scripts"] {
             symlink(root.join(name), checkout.path(name)).unwrap();
         }
@@ -78,7 +78,8 @@ fn make_install_builds_only_if_it_can_write_to_the_destination() {
 /// Regression: it said that Rust was missing.
 #[test]
 fn sudo_make_install_only_copies_a_current_build() {
-    let (checkout, install) = (Checkout::new(), "SUDO_USER=ada make install PREFIX=local");
+    let checkout = Checkout::new();
+    let install = "SUDO_USER=ada make install PREFIX=local";
     checkout.stub("id", "echo 0");
     checkout.refuses(install, "without sudo");
     assert!(checkout.run("make build").status.success());

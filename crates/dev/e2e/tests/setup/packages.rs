@@ -36,8 +36,8 @@ pub(super) fn packages() -> &'static Path {
         let lock = fs::File::create(directory.join("dist.lock")).unwrap();
         lock.lock().unwrap();
         let built = fs::metadata(&programs().ctl).unwrap().modified().unwrap();
-        let (stamp, run) =
-            (directory.join("dist.run"), format!("{} {built:?}", std::os::unix::process::parent_id()));
+        let stamp = directory.join("dist.run");
+        let run = format!("{} {built:?}", std::os::unix::process::parent_id());
         if !fs::read_to_string(&stamp).is_ok_and(|made_in| made_in == run) {
             packaged("dist");
             fs::write(stamp, run).unwrap();
@@ -55,7 +55,8 @@ fn package(end: &str) -> PathBuf {
 /// Runs a command that must succeed, and returns its output.
 fn run(command: &mut Command) -> String {
     let output = command.output().unwrap_or_else(|error| panic!("{command:?}: {error}"));
-    let (stdout, stderr) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    let stdout = String::from_utf8_lossy(&output.stdout);
+    let stderr = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{command:?}: {}\n{stdout}{stderr}", output.status);
     stdout.into_owned()
 }

@@ -55,8 +55,9 @@ impl Place {
 
     /// The settings that initial and later members share.
     fn settings(&self, name: &str, host: &str) -> BTreeMap<&'static str, String> {
-        let (certificate, key, authority) =
-            (self.path("etcd.crt"), self.path("etcd.key"), self.path("ca.crt"));
+        let certificate = self.path("etcd.crt");
+        let key = self.path("etcd.key");
+        let authority = self.path("ca.crt");
         let local = format!("https://127.0.0.1:{}", free_port());
         BTreeMap::from([
             ("name", name.to_owned()),
@@ -154,7 +155,8 @@ impl Operator<'_> {
 
     fn says(&self, line: &str) -> String {
         let Output { status, stdout, stderr } = self.ask(line);
-        let (out, error) = (String::from_utf8_lossy(&stdout), String::from_utf8_lossy(&stderr));
+        let out = String::from_utf8_lossy(&stdout);
+        let error = String::from_utf8_lossy(&stderr);
         assert!(status.success(), "{line}: {status}\n{out}{error}");
         out.into_owned()
     }
@@ -203,7 +205,8 @@ impl Operator<'_> {
             rows.iter().filter(|row| row.iter().any(|c| c == cell)).count()
         };
         eventually("three healthy members", async || {
-            let (members, status) = (self.table("member list"), self.table("endpoint status"));
+            let members = self.table("member list");
+            let status = self.table("endpoint status");
             let health = self.table("endpoint health");
             let counts = [members.len(), count(&members, "started"), status.len(), count(&health, "true")];
             (counts == [3; 4] && count(&status, "true") == 1).then_some(())
@@ -286,7 +289,9 @@ async fn moves_before_its_url_is_updated(target: Target) {
     let nodes = place.found().await;
     let [one, two, three] = nodes.each_ref().map(|node| place.endpoint(&node.host));
     let through = |endpoints| Operator { program: e2e::programs().ctl.clone(), place: &place, endpoints };
-    let (all, first, moved) = (through(format!("{one},{two},{three}")), through(one), through(three));
+    let all = through(format!("{one},{two},{three}"));
+    let first = through(one);
+    let moved = through(three);
     all.all_is_well().await;
     let [_one, _two, mut third] = nodes;
     third.process.kill().unwrap();

@@ -45,8 +45,9 @@ async fn both_command_lines_work_with_both_servers() {
 #[tokio::test]
 async fn a_client_certificate_authenticates_its_user() {
     let certificates = Certificates::make();
-    let (ann, root, stranger) =
-        (certificates.named("ann"), certificates.named("root"), certificates.named("eve"));
+    let ann = certificates.named("ann");
+    let root = certificates.named("root");
+    let stranger = certificates.named("eve");
     for target in [Target::Binary, Target::Real] {
         let server = Server::start(target, &certificates.client_side()).await;
         for line in [
@@ -75,7 +76,8 @@ async fn a_client_certificate_authenticates_its_user() {
 
 #[tokio::test]
 async fn clients_without_a_trusted_certificate_are_rejected() {
-    let (certificates, strangers) = (Certificates::make(), Certificates::make());
+    let certificates = Certificates::make();
+    let strangers = Certificates::make();
     let server = Server::start(Target::Binary, &certificates.client_side()).await;
     let mut foreign = certificates.trusting();
     foreign.extend(strangers.known().into_iter().skip(1));
@@ -95,7 +97,8 @@ async fn clients_without_a_trusted_certificate_are_rejected() {
 /// `etcd-rs-ctl` then printed "operation was canceled", and with TLS 1.2 that the deadline was exceeded.
 #[tokio::test]
 async fn the_reason_of_a_rejected_certificate_is_printed() {
-    let (certificates, strangers) = (Certificates::make(), Certificates::make());
+    let certificates = Certificates::make();
+    let strangers = Certificates::make();
     let revoked = certificates.named("gone");
     let mut foreign = certificates.trusting();
     foreign.extend(strangers.known().into_iter().skip(1));
@@ -185,7 +188,8 @@ async fn revoked_certificates_are_rejected_on_all_ports() {
 
 #[tokio::test]
 async fn replaced_certificates_apply_to_new_connections() {
-    let (certificates, next) = (Certificates::make(), Certificates::make());
+    let certificates = Certificates::make();
+    let next = Certificates::make();
     let old_ca = TempDir::with_prefix("etcd-e2e-").unwrap();
     let old_ca = old_ca.path().join("ca.crt");
     fs::copy(certificates.path("ca.crt"), &old_ca).unwrap();
@@ -217,7 +221,8 @@ const STRAY: usize = 15;
 /// GHSA-6vch-q96h-7gc3: etcd waited forever for unfinished handshakes.
 #[tokio::test]
 async fn unfinished_tls_handshakes_are_closed_and_logged_once() {
-    let (certificates, strangers) = (Certificates::make(), Certificates::make());
+    let certificates = Certificates::make();
+    let strangers = Certificates::make();
     let flags = [certificates.client_side(), certificates.peer_side()].concat();
     let server = Server::start_among_peers(program(Target::Binary), &flags).await;
     let ports = [("client", server.endpoint()), ("peer", server.peer.clone())];

@@ -70,17 +70,17 @@ impl Caller {
     }
 
     pub(crate) async fn put(&mut self, key: Bytes, lease: i64) -> Result<(), CallError> {
-        let (floor, request) = (
-            self.floor(),
-            PutRequest { lease, prev_kv: true, ..self.new_put(key, self.world.scenario.value_bytes) },
-        );
+        let floor = self.floor();
+        let request =
+            PutRequest { lease, prev_kv: true, ..self.new_put(key, self.world.scenario.value_bytes) };
         let response = self.call(&format!("put {:?}", request.key), "KV/Put", &request).await;
         let response: PutResponse = response.inspect_err(|error| {
             if REFUSALS.iter().any(|refusal| error.says(refusal)) {
                 self.world.history.get().refused(&request.value);
             }
         })?;
-        let (at, mut history) = (revision(response.header.as_ref()), self.world.history.get());
+        let at = revision(response.header.as_ref());
+        let mut history = self.world.history.get();
         note!("{} has put at revision {at}", self.name);
         history.acknowledged(at, floor, &[(request.key.clone(), request.value)]);
         check!(
@@ -92,11 +92,13 @@ impl Caller {
 
     /// Returns whether it has deleted a key.
     pub(super) async fn delete(&mut self, range: KeyRange) -> Result<bool, CallError> {
-        let (floor, (key, range_end)) = (self.floor(), range.clone());
+        let floor = self.floor();
+        let (key, range_end) = range.clone();
         let request = DeleteRangeRequest { key, range_end, prev_kv: true };
         let response: DeleteRangeResponse =
             self.call(&format!("delete {range:?}"), "KV/DeleteRange", &request).await?;
-        let (at, mut history) = (revision(response.header.as_ref()), self.world.history.get());
+        let at = revision(response.header.as_ref());
+        let mut history = self.world.history.get();
         note!("{} has deleted {} keys at revision {at}", self.name, response.deleted);
         let deleted: Vec<_> = response.prev_kvs.iter().map(|kv| (kv.key.clone(), Bytes::new())).collect();
         if deleted.is_empty() {
@@ -112,7 +114,8 @@ impl Caller {
     /// Puts two keys if `key` has not changed lately, and reads all keys in either case.
     async fn compare_and_put(&mut self, key: Bytes) -> Result<(), CallError> {
         let modified = |at| self.world.history.get().get(&key, at).map_or(0, |kv| kv.mod_revision);
-        let (floor, range): (_, KeyRange) = (self.floor(), ("k".into(), "l".into()));
+        let floor = self.floor();
+        let range: KeyRange = ("k".into(), "l".into());
         let expected = modified(floor - self.world.skewed(8).cast_signed() / 2);
         let puts = [key.clone(), "k5".into()].map(|key| self.new_put(key, self.world.scenario.value_bytes));
         let operation = |request| RequestOp { request: Some(request) };
@@ -135,7 +138,8 @@ impl Caller {
         };
         let what = format!("put {key:?} if it is at revision {expected}");
         let response: TxnResponse = self.call(&what, "KV/Txn", &request).await?;
-        let (at, mut history) = (revision(response.header.as_ref()), self.world.history.get());
+        let at = revision(response.header.as_ref());
+        let mut history = self.world.history.get();
         note!("{} has compared at revision {at}: {}", self.name, response.succeeded);
         if response.succeeded {
             history.acknowledged(at, floor, &puts.map(|put| (put.key, put.value)));
@@ -154,7 +158,8 @@ impl Caller {
     }
 
     pub(crate) async fn read(&mut self, range: KeyRange) -> Result<(), CallError> {
-        let (machine, begun) = (self.client.machine, system::now());
+        let machine = self.client.machine;
+        let begun = system::now();
         self.read_as("read", range_request(&range), self.floor()).await?;
         self.world.rules.get().answered(self.world, machine, begun);
         Ok(())
@@ -166,7 +171,8 @@ impl Caller {
     }
 
     async fn read_past(&mut self, range: KeyRange) -> Result<(), CallError> {
-        let (floor, age) = (self.floor(), self.world.skewed(64).cast_signed());
+        let floor = self.floor();
+        let age = self.world.skewed(64).cast_signed();
         let revision = 1.max(floor - age);
         let request = RangeRequest { revision, ..range_request(&range) };
         self.read_as(&format!("read at revision {revision}"), request, floor).await.inspect_err(|error| {
@@ -182,7 +188,8 @@ impl Caller {
     async fn read_as(&mut self, what: &str, request: RangeRequest, floor: i64) -> Result<(), CallError> {
         let range = (request.key.clone(), request.range_end.clone());
         let response: RangeResponse = self.call(&format!("{what} {range:?}"), "KV/Range", &request).await?;
-        let (at, mut history) = (revision(response.header.as_ref()), self.world.history.get());
+        let at = revision(response.header.as_ref());
+        let mut history = self.world.history.get();
         note!("{} has read at revision {at}", self.name);
         history.observed(at, floor);
         let expected = history.range(&range, if request.revision > 0 { request.revision } else { at });
@@ -193,8 +200,8 @@ impl Caller {
     /// Limits the history of one key. Members count it again after a restart or a snapshot, and diverge unless all
     /// refuse the same puts.
     async fn set_quota(&mut self) -> Result<(), CallError> {
-        let (prefix, history_bytes) =
-            (self.world.pick(&["k3", "k4"]), self.world.number(1..=400).cast_signed());
+        let prefix = self.world.pick(&["k3", "k4"]);
+        let history_bytes = self.world.number(1..=400).cast_signed();
         let quota = Some(Quota { prefix: prefix.into(), ..Quota::default() });
         let request = SetLimitsRequest { limits: Some(Limits { quota, history_bytes, ..Limits::default() }) };
         let what = format!("limit the history of {prefix} to {history_bytes} bytes");

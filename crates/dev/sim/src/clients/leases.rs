@@ -61,7 +61,8 @@ fn check_checkpoint(world: &World, id: i64, begun: u64) {
 
 impl Caller {
     pub(crate) async fn grant(&mut self, ttl: u64) -> Result<(i64, u64), CallError> {
-        let (id, begun) = (self.world.history.get().new_lease(), system::now());
+        let id = self.world.history.get().new_lease();
+        let begun = system::now();
         let request = LeaseGrantRequest { id, ttl: ttl.cast_signed() };
         let response: LeaseGrantResponse =
             self.call(&format!("grant {id:x}"), "Lease/LeaseGrant", &request).await?;
@@ -108,7 +109,8 @@ impl Caller {
         }
         if world.chance(50) {
             world.history.get().revoking(id);
-            let (begun, request) = (system::now(), LeaseRevokeRequest { id });
+            let begun = system::now();
+            let request = LeaseRevokeRequest { id };
             let revoked = self
                 .call::<LeaseRevokeResponse>(&format!("revoke {id:x}"), "Lease/LeaseRevoke", &request)
                 .await;
@@ -122,7 +124,8 @@ impl Caller {
 
     /// Renews a lease or asks for its TTL. Returns whether it exists.
     pub(super) async fn ask_for(&mut self, id: i64) -> Result<bool, CallError> {
-        let (machine, begun) = (self.client.machine, system::now());
+        let machine = self.client.machine;
+        let begun = system::now();
         let exists = if self.world.chance(80) {
             let request = LeaseKeepAliveRequest { id };
             let response: LeaseKeepAliveResponse =

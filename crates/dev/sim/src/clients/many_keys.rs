@@ -29,7 +29,8 @@ pub(crate) async fn run(mut caller: Caller) {
 
 impl Caller {
     async fn put_many(&mut self, keys: Vec<Bytes>) -> Result<(), CallError> {
-        let (floor, puts) = (self.floor(), Vec::from_iter(keys.into_iter().map(|key| self.new_put(key, 0))));
+        let floor = self.floor();
+        let puts = Vec::from_iter(keys.into_iter().map(|key| self.new_put(key, 0)));
         let written: Vec<_> = puts.iter().map(|put| (put.key.clone(), put.value.clone())).collect();
         let success =
             puts.into_iter().map(|put| RequestOp { request: Some(Request::RequestPut(put)) }).collect();
@@ -42,8 +43,8 @@ impl Caller {
 
     /// Reads one revision in pages.
     async fn list(&mut self, mut range: KeyRange) -> Result<(), CallError> {
-        let (at, limit) =
-            (1.max(self.floor() - self.world.pick(&[0, 0, 3, 10])), self.world.pick(&[20_u8, 70]));
+        let at = 1.max(self.floor() - self.world.pick(&[0, 0, 3, 10]));
+        let limit = self.world.pick(&[20_u8, 70]);
         loop {
             let (key, range_end) = range.clone();
             let request =

@@ -46,7 +46,8 @@ pub(crate) async fn run(world: &'static World) {
 }
 
 async fn host_guest(world: &'static World, name: String) -> Result<(), CallError> {
-    let (mut root, key) = (caller(world, None), Bytes::from(name.clone()));
+    let mut root = caller(world, None);
+    let key = Bytes::from(name.clone());
     let range = (key.clone(), Bytes::from(format!("{name}\0")));
     root.add_user(&name).await?;
     let token = root.log_in(&name).await?;
@@ -58,7 +59,8 @@ async fn host_guest(world: &'static World, name: String) -> Result<(), CallError
 
     let mut puts = JoinSet::new();
     for _ in 0..4 {
-        let (mut guest, key) = (caller(world, Some(&token)), key.clone());
+        let mut guest = caller(world, Some(&token));
+        let key = key.clone();
         puts.spawn(async move {
             sleep(world.number(0..=4 * world.scenario.latency)).await;
             drop(guest.put(key, 0).await);

@@ -30,8 +30,9 @@ pub(crate) struct Watcher {
 
 /// Starts many watchers at old revisions of one member, and returns when all have caught up.
 pub(crate) async fn catch_up_together(world: &'static World) {
-    let (machine, last, mut tasks) =
-        (world.pick(&world.endpoints()), world.history.get().last(), JoinSet::new());
+    let machine = world.pick(&world.endpoints());
+    let last = world.history.get().last();
+    let mut tasks = JoinSet::new();
     let watchers: Vec<_> = (0..16).map(|number| Watcher::new(world, format!("latecomer {number}"))).collect();
     for watcher in &watchers {
         *watcher.next.get() = 1.max(last - world.skewed(128).cast_signed());
@@ -47,7 +48,8 @@ pub(crate) async fn watch_unchanged_key(world: &'static World) {
     let request = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
     let snapshots = || trace::counted("log: applied snapshot");
     loop {
-        let (mut client, before) = (Client::of_any(world, CLIENTS), snapshots());
+        let mut client = Client::of_any(world, CLIENTS);
+        let before = snapshots();
         if let Ok(mut stream) = client.stream("Watch/Watch", &request).await
             && stream.next::<WatchResponse>().await.is_ok()
             && let Ok(response) = stream.next::<WatchResponse>().await
@@ -94,8 +96,11 @@ impl Watcher {
     }
 
     async fn watch(&self, client: &mut Client) -> Result<(), CallError> {
-        let (world, (key, range_end), start_revision) = (self.world, self.range.clone(), *self.next.get());
-        let (prev_kv, progress_notify) = (world.chance(50), world.chance(50));
+        let world = self.world;
+        let (key, range_end) = self.range.clone();
+        let start_revision = *self.next.get();
+        let prev_kv = world.chance(50);
+        let progress_notify = world.chance(50);
         let create = WatchCreateRequest {
             key,
             range_end,
@@ -108,9 +113,12 @@ impl Watcher {
         note!("{} watches {:?} on {} from revision {start_revision}", self.name, self.range, client.machine);
         let mut stream = client.stream("Watch/Watch", &request(RequestUnion::CreateRequest(create))).await?;
         // A request would wake a hub that has missed a wakeup.
-        let (is_quiet, mut delivered, mut progress) = (world.chance(70), 0, Progress::default());
+        let is_quiet = world.chance(70);
+        let mut delivered = 0;
+        let mut progress = Progress::default();
         if !is_quiet && !world.scenario.has_users {
-            let (key, watch_id) = ("unchanged".into(), QUIET_ID);
+            let key = "unchanged".into();
+            let watch_id = QUIET_ID;
             let quiet = WatchCreateRequest { key, watch_id, progress_notify: true, ..Default::default() };
             stream.send(&request(RequestUnion::CreateRequest(quiet)));
         }
@@ -146,7 +154,8 @@ impl Watcher {
     }
 
     fn cancelled(&self, response: &WatchResponse) {
-        let (at, mut next) = (response.compact_revision, self.next.get());
+        let at = response.compact_revision;
+        let mut next = self.next.get();
         note!("{} is cancelled by the compaction at {at}", self.name);
         check!(
             *next < at && at <= self.world.history.get().compacted,
@@ -157,7 +166,8 @@ impl Watcher {
 
     /// Checks events, or a notification of progress. `delivered` is the revision of the stream's last event.
     fn received(&self, response: &WatchResponse, has_previous: bool, delivered: &mut i64) {
-        let (mut history, mut next) = (self.world.history.get(), self.next.get());
+        let mut history = self.world.history.get();
+        let mut next = self.next.get();
         let events: Vec<KeyValue> = response.events.iter().filter_map(|event| event.kv.clone()).collect();
         let last = events.last().map_or_else(|| revision(response.header.as_ref()), |last| last.mod_revision);
         note!("{} has {} events up to revision {last}", self.name, events.len());

@@ -10,7 +10,8 @@ use crate::world::{World, sleep, until};
 
 /// Sets `--initial-cluster` as a chart does: to all voters, or to the founders that are left.
 fn list(world: &'static World, machine: &Machine) {
-    let (voters, mut founders) = (world.voters(), world.voters());
+    let voters = world.voters();
+    let mut founders = world.voters();
     founders.retain(|voter| voter.number <= world.scenario.founders);
     let lists_all = world.scenario.lists_all || founders.is_empty();
     machine.enable(if lists_all { &voters } else { &founders }, ClusterState::New);
@@ -82,7 +83,8 @@ pub(crate) async fn lose_founder(world: &'static World) {
 /// Detaches the disks of voters until no quorum is left. Later it attaches all of them again, or all but one.
 pub(super) async fn lose_majority(world: &'static World) {
     let mut lost = world.voters();
-    let (voters, first) = (lost.len(), world.pick(&lost).number);
+    let voters = lost.len();
+    let first = world.pick(&lost).number;
     lost.sort_by_key(|voter| (voter.number < first, voter.number));
     lost.truncate(voters.div_ceil(2));
     let outages = join_all(lost.iter().map(|machine| machine.take_down(End::PowerLoss))).await;

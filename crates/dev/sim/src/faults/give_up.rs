@@ -15,7 +15,8 @@ use crate::world::sleep;
 impl Injector {
     /// Cuts a follower off, and gives up some writes there. Returns whether there was a follower.
     pub(super) async fn give_up(&mut self) -> bool {
-        let (world, election) = (self.world, self.world.scenario.election);
+        let world = self.world;
+        let election = self.world.scenario.election;
         self.calm_with_steady_leader().await;
         let machine = world.pick(&world.members());
         let is_follower =

@@ -67,7 +67,8 @@ impl Injector {
     /// Chooses a majority of the voters, without `victim` if that is possible. Ends its faults, makes all others
     /// permanent, and demands progress.
     pub(super) async fn outlast(&mut self, victim: &'static Machine, fate: Fate) {
-        let (world, mut core) = (self.world, self.world.voters());
+        let world = self.world;
+        let mut core = self.world.voters();
         world.rules.get().learn_voters(world);
         core.sort_by_cached_key(|voter| (voter.number == victim.number, world.number(0..=u64::MAX)));
         core.truncate(core.len() / 2 + 1);
@@ -140,9 +141,11 @@ pub(super) async fn demand_progress(world: &'static World, core: &[&'static Mach
 async fn in_time<T>(world: &World, what: &str, work: impl Future<Output = T>) -> T {
     // A leader outside the majority may keep a slow disk or slow links, as long as it commits.
     let disk = world.machines().iter().map(|machine| machine.state.get().disk_delay).max().unwrap_or(0);
-    let (sync, round_trip) = (world.scenario.slow_sync + disk, 2 * world.network.get().latency_max());
+    let sync = world.scenario.slow_sync + disk;
+    let round_trip = 2 * world.network.get().latency_max();
     // The constant is for a restart, and for one call to a silent leader.
-    let (limit, begun) = (12 * (world.scenario.election + sync + round_trip) + 3000, system::now());
+    let limit = 12 * (world.scenario.election + sync + round_trip) + 3000;
+    let begun = system::now();
     let Some(done) = timeout(limit, work).await else {
         fail(format_args!("no progress: {what} takes more than {limit} ms under lasting faults"))
     };
@@ -159,7 +162,8 @@ async fn repeat<T: Send + 'static, F: Future<Output = Result<T, CallError>> + Se
     machine: &'static Machine,
     attempt: impl Fn(Caller) -> F,
 ) -> T {
-    let (scenario, mut attempts) = (&world.scenario, JoinSet::new());
+    let scenario = &world.scenario;
+    let mut attempts = JoinSet::new();
     loop {
         attempts.spawn(attempt(Operator(world).caller(machine).waiting(scenario.request_timeout())));
         let success = async {

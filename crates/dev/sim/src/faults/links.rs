@@ -34,7 +34,8 @@ pub(super) async fn disturb(world: &'static World, fault: Fault, target: usize, 
             let latency = 1 + world.skewed(world.scenario.election);
             for route in inward.iter().chain(&outward).filter(|_| world.chance(70)) {
                 let mut network = world.network.get();
-                (network.link(*route).slow_until, network.link(*route).slow_latency) = (until, latency);
+                network.link(*route).slow_until = until;
+                network.link(*route).slow_latency = latency;
             }
             sleep(latency).await;
         }

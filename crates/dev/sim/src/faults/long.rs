@@ -23,8 +23,9 @@ enum LongFault {
 pub(super) async fn strike(world: &'static World, leader: &'static Machine) {
     use LongFault::{HangingDisks, HangingLog, HangingState, Partition, Pause};
     let fault = world.pick(&[HangingLog, HangingLog, HangingState, HangingDisks, Pause, Partition]);
-    let (first, share, mut victims) =
-        (world.pick(&world.machines()), world.pick(&[0, 50, 100]), world.machines());
+    let first = world.pick(&world.machines());
+    let share = world.pick(&[0, 50, 100]);
+    let mut victims = world.machines();
     victims.retain(|machine| machine.number == first.number || world.chance(share));
     let put = async || drop(Operator(world).caller(leader).put("k0".into(), 0).await);
     if first.number != leader.number && world.chance(50) {

@@ -20,7 +20,8 @@ use crate::world::{World, sleep, until};
 impl Injector {
     /// Starts a change of the membership, unless one is in progress. Returns whether it did.
     pub(super) async fn change_members(&mut self, fault: Fault, target: &'static Machine) -> bool {
-        let (world, count) = (self.world, self.world.voters().len());
+        let world = self.world;
+        let count = self.world.voters().len();
         let is_possible = match fault {
             Fault::AddMember => count < 5,
             Fault::RemoveMember => count > 1 || target.is_observer(),
@@ -78,7 +79,8 @@ impl Injector {
     /// The member forgets votes and acknowledged entries, so no guarantee holds if another fault comes before it has
     /// caught up.
     pub(super) async fn roll_back(&mut self) -> bool {
-        let (world, operator) = (self.world, Operator(self.world));
+        let world = self.world;
+        let operator = Operator(self.world);
         if world.voters().len() < 3 || !self.change.is_empty() {
             return false;
         }
@@ -103,12 +105,14 @@ impl Injector {
 
     /// Kills the leader of a healthy cluster. Returns whether it did.
     pub(super) async fn time_failover(&mut self) -> bool {
-        let (world, operator) = (self.world, Operator(self.world));
+        let world = self.world;
+        let operator = Operator(self.world);
         self.calm_with_steady_leader().await;
         let can_fail_over = world.scenario.immediate_failover && world.voters().len() >= 3;
         let Some(leader) = operator.leader().await.filter(|_| can_fail_over) else { return false };
         note!("FAULT TimedFailover of {leader}");
-        let (_outage, killed) = (leader.take_down(End::Kill).await, system::now());
+        let _outage = leader.take_down(End::Kill).await;
+        let killed = system::now();
         while operator.leader().await.is_none() {
             // An ordinary election begins an election timeout after the last heartbeat, or later.
             let waited = system::now() - killed;
@@ -154,7 +158,8 @@ pub(super) async fn announce(world: &'static World, machine: &Machine, is_learne
 }
 
 pub(super) async fn add(world: &'static World, is_observer: bool) {
-    let (operator, machine) = (Operator(world), world.add_machine());
+    let operator = Operator(world);
+    let machine = world.add_machine();
     machine.state.get().config.observer = is_observer;
     if world.scenario.auto_join {
         return auto_join::add(world, machine).await;

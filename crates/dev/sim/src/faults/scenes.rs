@@ -68,7 +68,8 @@ impl Scene {
 
 impl Injector {
     pub(super) async fn play(&mut self, scene: Scene) {
-        let (world, operator) = (self.world, Operator(self.world));
+        let world = self.world;
+        let operator = Operator(self.world);
         trace::count(&format!("scene: {scene:?}"));
         if scene == Scene::AnyMoment {
             return self.at_any_moment().await;
@@ -138,9 +139,11 @@ async fn replace(
     old: &'static Machine,
     dead: &'static Machine,
 ) {
-    let (operator, new) = (Operator(world), world.add_machine());
+    let operator = Operator(world);
+    let new = world.add_machine();
     operator.in_time("`member add`", members::announce(world, new, false)).await;
-    let (members, request) = (world.members(), removal_of(world, old).await);
+    let members = world.members();
+    let request = removal_of(world, old).await;
     let _outage = dead.take_down(End::Kill).await;
     // No leader can know of a failure earlier.
     sleep(world.scenario.election * 6 / 5).await;
@@ -157,7 +160,8 @@ async fn replace(
 }
 
 async fn transfer_and_remove(world: &'static World, leader: &'static Machine, other: &'static Machine) {
-    let (operator, request) = (Operator(world), removal_of(world, other).await);
+    let operator = Operator(world);
+    let request = removal_of(world, other).await;
     // The leader handles both calls at once if it is not scheduled while the transfer arrives.
     let transfer = async {
         sleep(world.number(2..=3 * world.scenario.latency + 1)).await;

@@ -64,7 +64,8 @@ impl Pipe {
 
     /// Lets the packets arrive that are due. Returns whether data arrived for a socket that is closed.
     pub(super) fn deliver(&mut self, known: &mut News) -> bool {
-        let (now, mut has_data) = (system::now(), false);
+        let now = system::now();
+        let mut has_data = false;
         while let Some((arrival, packet)) = self.in_flight.front() {
             // The reader gets a turn between the data and a reset.
             if (*arrival).max(self.held_until) > now || (has_data && matches!(packet, Packet::Reset)) {
@@ -181,7 +182,8 @@ impl AsyncWrite for Socket {
 
 impl Drop for Socket {
     fn drop(&mut self) {
-        let (mut network, incoming) = (self.world.network.get(), self.outgoing ^ 1);
+        let mut network = self.world.network.get();
+        let incoming = self.outgoing ^ 1;
         if network.pipe(self.outgoing).is_reader_gone {
             network.pipes.retain(|number, _| ![self.outgoing, incoming].contains(number));
             return;

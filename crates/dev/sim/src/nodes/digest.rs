@@ -47,7 +47,8 @@ impl Digest {
     fn load(&mut self, dir: &Path) -> io::Result<()> {
         let bytes = fs::read(dir.join(FILE))?;
         let (hash, applied) = bytes.split_first_chunk().ok_or(ErrorKind::UnexpectedEof)?;
-        (self.hash, self.applied) = (u64::from_be_bytes(*hash), Applied::from_bytes(applied)?);
+        self.applied = Applied::from_bytes(applied)?;
+        self.hash = u64::from_be_bytes(*hash);
         self.flushed = self.applied();
         self.compare();
         Ok(())

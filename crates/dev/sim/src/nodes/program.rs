@@ -27,7 +27,8 @@ pub(crate) async fn run_node(
     machine: &'static Machine,
     stop: oneshot::Receiver<()>,
 ) -> raftlog::Result<()> {
-    let (mut config, id) = (config(world, machine), id(machine));
+    let mut config = config(world, machine);
+    let id = id(machine);
     let digest = Digest::open(world, id, &config.dir).expect("the file is intact");
     let log = machine.state.get().disks.log.clone();
     config.application_pauses = digest.acts_as_replica();
@@ -43,7 +44,8 @@ pub(crate) async fn run_node(
 }
 
 fn config(world: &'static World, machine: &Machine) -> Config {
-    let (scenario, dir) = (&world.scenario, machine.state.get().config.data_dir.clone());
+    let scenario = &world.scenario;
+    let dir = machine.state.get().config.data_dir.clone();
     Config {
         bootstrap: world.board().bootstrap.get(&id(machine)).cloned().unwrap_or_default(),
         heartbeat: Duration::from_millis(scenario.heartbeat),

@@ -92,7 +92,8 @@ pub(super) async fn check_sealed(world: &'static World, source: usize) {
 /// Promotes a standby by force. With `clients` the source responds, so no write and no lease may be lost. Without, the
 /// source is cut off, and must be fenced when it returns. The source cannot follow afterwards, so the run ends.
 pub(super) async fn force(world: &'static World, clients: Option<JoinSet<()>>) {
-    let (operator, standby) = (Operator(world), world.pick(&standbys(world)));
+    let operator = Operator(world);
+    let standby = world.pick(&standbys(world));
     let source = world.history.get().roles.primary;
     let read = async |machine| {
         let caller = || Caller::patient(world, "operator", Client::new(world, OPERATOR, machine));

@@ -50,14 +50,16 @@ impl Roles {
 
     pub(crate) fn reached(&mut self, cluster: usize, revision: i64) {
         let role = &mut self.clusters[cluster];
-        (role.revision, role.is_founded) = (role.revision.max(revision), true);
+        role.revision = role.revision.max(revision);
+        role.is_founded = true;
     }
 
     /// Takes a record that a member commits. Members that lag or replay their log commit older ones. Returns the
     /// revision after a forced promotion.
     pub(crate) fn changed(&mut self, cluster: usize, record: &StandbyRecord) -> Option<i64> {
         check!(record.stopped.is_empty(), "cluster {cluster} has stopped following: {}", record.stopped);
-        let (role, phase) = (&mut self.clusters[cluster], record.phase());
+        let role = &mut self.clusters[cluster];
+        let phase = record.phase();
         role.is_founded = true;
         let progress = (record.generation, record.fences, phase != Phase::Promoting);
         if progress <= role.progress {
@@ -66,7 +68,8 @@ impl Roles {
         note!("cluster {cluster} is {phase:?}");
         trace::count(&format!("roles: {:?} to {phase:?}", role.phase));
         let takes_over = phase == Phase::Primary && role.phase != phase;
-        (role.progress, role.phase) = (progress, phase);
+        role.progress = progress;
+        role.phase = phase;
         if takes_over {
             self.primary = cluster;
         }

@@ -77,7 +77,8 @@ fn body(help: &str) -> String {
     // The indentation of the last flag, whose description may continue on further lines.
     let mut flag = None;
     // Whether the paragraph is an example: the one before it ends with a colon.
-    let (mut example, mut colon) = (false, false);
+    let mut example = false;
+    let mut colon = false;
     for line in help.lines().filter(|line| !line.starts_with("Use \"")) {
         let words = line.trim_start();
         let indentation = line.len() - words.len();

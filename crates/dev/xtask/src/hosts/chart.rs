@@ -80,7 +80,9 @@ fn lose_one_volume(release: &HelmRelease<'_>) -> Result<(), String> {
 
 /// Returns the last revision before the loss, and the request that the members log.
 fn lose_all_volumes(release: &HelmRelease<'_>) -> Result<(u64, String), String> {
-    let (node, revision, mut request) = (release.node, release.save_color("yellow")?, String::new());
+    let node = release.node;
+    let revision = release.save_color("yellow")?;
+    let mut request = String::new();
     lose_volumes(node, &VOTERS)?;
     for pod in VOTERS {
         request = eventually(|| {

@@ -34,7 +34,8 @@ pub(super) struct Host {
 impl Host {
     /// Installs and boots a host. It runs until [`remove`](Self::remove) or the end of the sandbox.
     pub(super) fn create(number: u8) -> Result<Self, String> {
-        let (name, address) = (format!("host{number}"), format!("10.0.0.{number}"));
+        let name = format!("host{number}");
+        let address = format!("10.0.0.{number}");
         let root = format!("hosts/{name}");
         run(&format!("mkdir --parents {root}"))?;
         run(&format!("tar --extract --numeric-owner --exclude=./dev/* --file input/debian.tar -C {root}"))?;
@@ -84,7 +85,8 @@ impl Host {
 
     /// Runs a command line as the host's root. The line may begin with variables.
     pub(super) fn run(&self, line: &str) -> Result<String, String> {
-        let (pid, seconds) = (self.unshare.id(), PATIENCE.as_secs());
+        let pid = self.unshare.id();
+        let seconds = PATIENCE.as_secs();
         let output = command(&format!(
             "nsenter --target {pid} --mount --net --ipc --uts --cgroup --pid=/proc/{pid}/ns/pid_for_children \
              timeout {seconds} env --chdir=/root HOME=/root PATH=/usr/sbin:/usr/bin:/srv/bin {line}"

@@ -82,7 +82,8 @@ impl Site {
 
     fn install_by_hand(&self) -> Result<(), String> {
         for host in &self.hosts {
-            let (name, prod) = (host.name.replace("host", "node"), self.workstation.host.path("/root/prod"));
+            let name = host.name.replace("host", "node");
+            let prod = self.workstation.host.path("/root/prod");
             run(&format!("cp --recursive --dereference {prod}/{name} {}", host.path("/root")))?;
             host.run(&format!("{name}/install"))?;
         }
@@ -139,7 +140,8 @@ impl Site {
 
     fn interrupt_restores(&mut self) -> Result<(), String> {
         for number in 1.. {
-            let (good, written) = (format!("good{number}"), self.workstation.written()?);
+            let good = format!("good{number}");
+            let written = self.workstation.written()?;
             self.save(&good)?;
             let command = format!("restore prod --yes --to-time {}", run("date --utc +%FT%T.%NZ")?);
             self.save("wrong")?;
@@ -236,7 +238,8 @@ impl Site {
     }
 
     fn add_member(&mut self) -> Result<(), String> {
-        let (workstation, before) = (&self.workstation, self.processes()?);
+        let workstation = &self.workstation;
+        let before = self.processes()?;
         let host = workstation.boot(4)?;
         workstation.utl("init prod node4=10.0.0.4,fd00::4")?;
         workstation.utl(WITH_PACKAGE)?;
@@ -252,7 +255,8 @@ impl Site {
         let workstation = &self.workstation;
         workstation.shell("mv prod lost; mkdir prod")?;
         for host in &self.hosts {
-            let (name, prod) = (host.name.replace("host", "node"), workstation.host.path("/root/prod"));
+            let name = host.name.replace("host", "node");
+            let prod = workstation.host.path("/root/prod");
             run(&format!("cp --recursive {} {prod}/{name}", host.path("/etc/etcd-rs")))?;
         }
         workstation.shell(

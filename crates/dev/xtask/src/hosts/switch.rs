@@ -133,7 +133,8 @@ impl Site {
         workstation.utl("init prod node1=10.0.0.1 node2=10.0.0.2 node3=10.0.0.3")?;
         let hosts = (1..=3).map(|number| workstation.boot(number)).collect::<Result<Vec<_>, _>>()?;
         for host in &hosts {
-            let (name, prod) = (host.name.replace("host", "node"), workstation.host.path("/root/prod"));
+            let name = host.name.replace("host", "node");
+            let prod = workstation.host.path("/root/prod");
             run(&format!("cp --recursive {prod}/{name} {}", host.path("/etc/etcd")))?;
             let start = "id etcd || useradd --system etcd; chown -R etcd: /etc/etcd; chmod 700 /etc/etcd
                 systemctl daemon-reload; systemctl enable --now --no-block etcd app";
@@ -159,7 +160,8 @@ impl Site {
         let apps = || {
             self.hosts.iter().map(|host| property(host, "app", "InvocationID")).collect::<Result<String, _>>()
         };
-        let (apps_before, members) = (apps()?, self.workstation.ctl("member list")?);
+        let apps_before = apps()?;
+        let members = self.workstation.ctl("member list")?;
         self.workstation.utl(&command_line(!self.runs_etcd))?;
         equal("the list of dependent processes", &apps()?, &apps_before)?;
         if self.runs_etcd {
@@ -188,8 +190,8 @@ impl Site {
     fn interrupt_each_step(&mut self) -> Result<(), String> {
         // A switch restarts three members, and a rollback restarts them twice.
         for (restart, finishes) in (1..=6).flat_map(|number| [(number, false), (number, true)]) {
-            let (command, number) =
-                (command_line(!self.runs_etcd), if self.runs_etcd { restart.min(3) } else { restart });
+            let command = command_line(!self.runs_etcd);
+            let number = if self.runs_etcd { restart.min(3) } else { restart };
             if !self.workstation.interrupt(&command, number, KILL)? {
                 return Err(format!("`{command}` has no step {number}"));
             }
@@ -238,7 +240,8 @@ impl Site {
 
     /// The check names what would stop the member, and nothing changes.
     fn refuse(&self) -> Result<(), String> {
-        let (host, command) = (&self.hosts[1], command_line(false));
+        let host = &self.hosts[1];
+        let command = command_line(false);
         contains(
             &host.run("etcd-rs-utl migrate-from-etcd --check")?,
             "these units need etcd.service: app.service",

@@ -61,7 +61,9 @@ impl Disk for Stalling {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_whose_disk_stalls_transfers_its_leadership() {
-    let (pipes, mut nodes, mut dirs) = (Pipes::default(), BTreeMap::new(), Vec::new());
+    let pipes = Pipes::default();
+    let mut nodes = BTreeMap::new();
+    let mut dirs = Vec::new();
     for id in 1..=3 {
         let dir = TempDir::new().unwrap();
         let mut config = Config::new(id, 7, dir.path());

@@ -58,7 +58,9 @@ fn fragments(mut bytes: &[u8]) -> Vec<u8> {
 /// damage must be reported, unless only the last batch is missing.
 fn one_byte_changed(bytes: &[u8], mark: Option<Mark>) {
     let Some((place, lengths)) = bytes.split_first_chunk::<4>() else { return };
-    let (mut file, mut ends, mut change) = (Vec::new(), Vec::new(), 1_u64);
+    let mut file = Vec::new();
+    let mut ends = Vec::new();
+    let mut change = 1_u64;
     for length in lengths.as_chunks::<2>().0 {
         if file.len() > FILE_BYTES_MAX {
             break;
@@ -89,7 +91,8 @@ fn one_byte_changed(bytes: &[u8], mark: Option<Mark>) {
 
 /// Writes a batch in RocksDB's format.
 fn batch(file: &mut Vec<u8>, payload: &[u8]) {
-    let (mut rest, mut first) = (payload, true);
+    let mut rest = payload;
+    let mut first = true;
     loop {
         let mut room = BLOCK - file.len() % BLOCK;
         if room < HEADER {
@@ -107,7 +110,8 @@ fn batch(file: &mut Vec<u8>, payload: &[u8]) {
         if after.is_empty() {
             return;
         }
-        (rest, first) = (after, false);
+        rest = after;
+        first = false;
     }
 }
 
@@ -127,7 +131,8 @@ mod tests {
     /// Found by fuzzing. The number of the change after the batch would overflow.
     #[test]
     fn a_batch_whose_change_numbers_overflow_is_reported() {
-        let (mut file, changes) = (Vec::new(), 3_u32);
+        let mut file = Vec::new();
+        let changes = 3_u32;
         batch(&mut file, &[&(u64::MAX - 1).to_le_bytes()[..], &changes.to_le_bytes()].concat());
         let survey = survey_after(u64::MAX - 2, &file);
         assert!(matches!(survey, Err(crate::Error::Corrupt { offset: 0, .. })), "{survey:?}");

@@ -184,7 +184,8 @@ async fn a_checked_log_has_the_same_entries_after_a_truncation_and_a_purge() {
 /// Regression: kubeadm copied the number of the last change after the log, so its copy of a running member was refused.
 #[tokio::test]
 async fn a_running_log_can_be_copied_in_the_order_of_the_names() {
-    let (dir, copied) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+    let dir = TempDir::new().unwrap();
+    let copied = TempDir::new().unwrap();
     let mut opened = open(dir.path()).unwrap();
     opened.write([entry(1, 0)]).await;
     let files = fs::read_dir(dir.path().join("log")).unwrap().map(|file| file.unwrap().path());

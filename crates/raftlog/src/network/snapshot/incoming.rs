@@ -147,8 +147,9 @@ impl Incoming {
             _ => return Err(Status::failed_precondition("the snapshot was not offered before")),
         };
         let (sender, mut waiting) = mpsc::channel(PIECES_WAITING);
-        let (dir, files, mut parts) =
-            (self.dir.clone(), offer.files.clone(), std::mem::take(&mut self.parts));
+        let dir = self.dir.clone();
+        let files = offer.files.clone();
+        let mut parts = std::mem::take(&mut self.parts);
         let writing = async move { (write_files(&dir, &files, &mut parts, &mut waiting).await, parts) };
         let writing = self.host.worker("raftlog-receive", writing).map_err(internal)?;
         let mut ended = None;
@@ -214,7 +215,8 @@ async fn write_files(
                 return Err(invalid(format!("received a chunk that does not belong to {}", record.name)));
             }
             file.write_all_at(&piece.data, part.length)?;
-            (part.length, part.checksum) = (length, crc32c::crc32c_append(part.checksum, &piece.data));
+            part.length = length;
+            part.checksum = crc32c::crc32c_append(part.checksum, &piece.data);
             let is_due = length == record.size || length - part.synced.unwrap_or(0) >= SYNC_BYTES;
             if is_due && part.synced != Some(length) {
                 file.sync_all()?;

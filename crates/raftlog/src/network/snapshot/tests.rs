@@ -54,7 +54,8 @@ fn ok(pieces: Vec<SnapshotPiece>) -> impl Stream<Item = Result<SnapshotPiece, St
 
 #[tokio::test]
 async fn received_files_are_identical() {
-    let (from, to) = (outgoing(), tempfile::tempdir().unwrap());
+    let from = outgoing();
+    let to = tempfile::tempdir().unwrap();
     let mut incoming = Incoming::new(Host::REAL, to.path().join("incoming"), Arc::default());
     let (files, pieces) = pieces_of(from.path(), vec![]);
     let have = incoming.accept(1, offer(files)).unwrap();
@@ -65,7 +66,8 @@ async fn received_files_are_identical() {
 
 #[tokio::test]
 async fn an_interrupted_transfer_is_resumed() {
-    let (from, to) = (outgoing(), tempfile::tempdir().unwrap());
+    let from = outgoing();
+    let to = tempfile::tempdir().unwrap();
     let mut incoming = Incoming::new(Host::REAL, to.path().join("incoming"), Arc::default());
     let (files, mut pieces) = pieces_of(from.path(), vec![]);
     incoming.accept(1, offer(files.clone())).unwrap();
@@ -81,7 +83,8 @@ async fn an_interrupted_transfer_is_resumed() {
 
 #[tokio::test]
 async fn after_a_wrong_checksum_the_next_transfer_starts_over() {
-    let (from, to) = (outgoing(), tempfile::tempdir().unwrap());
+    let from = outgoing();
+    let to = tempfile::tempdir().unwrap();
     let mut incoming = Incoming::new(Host::REAL, to.path().join("incoming"), Arc::default());
     let (files, mut pieces) = pieces_of(from.path(), vec![]);
     incoming.accept(1, offer(files.clone())).unwrap();
@@ -95,7 +98,8 @@ async fn after_a_wrong_checksum_the_next_transfer_starts_over() {
 
 #[tokio::test]
 async fn a_transfer_from_another_sender_starts_over() {
-    let (from, to) = (outgoing(), tempfile::tempdir().unwrap());
+    let from = outgoing();
+    let to = tempfile::tempdir().unwrap();
     let mut incoming = Incoming::new(Host::REAL, to.path().join("incoming"), Arc::default());
     let (files, mut pieces) = pieces_of(from.path(), vec![]);
     incoming.accept(1, offer(files.clone())).unwrap();
@@ -145,7 +149,8 @@ fn a_snapshot_that_does_not_fit_is_refused_and_leaves_nothing() {
 #[tokio::test]
 async fn neither_side_reads_again_what_was_received() {
     for received in 1..=4 {
-        let (from, to) = (outgoing(), tempfile::tempdir().unwrap());
+        let from = outgoing();
+        let to = tempfile::tempdir().unwrap();
         let mut incoming = Incoming::new(Host::REAL, to.path().join("incoming"), Arc::default());
         let checkpoint = Checkpoint::open(Host::REAL, from.path().to_owned()).unwrap();
         incoming.accept(1, offer(checkpoint.files.clone())).unwrap();
@@ -168,7 +173,8 @@ async fn neither_side_reads_again_what_was_received() {
 
 #[tokio::test]
 async fn a_newer_snapshot_does_not_continue_a_file_with_other_contents() {
-    let (from, to) = (outgoing(), tempfile::tempdir().unwrap());
+    let from = outgoing();
+    let to = tempfile::tempdir().unwrap();
     let mut incoming = Incoming::new(Host::REAL, to.path().join("incoming"), Arc::default());
     let (files, pieces) = pieces_of(from.path(), vec![]);
     incoming.accept(1, offer(files.clone())).unwrap();

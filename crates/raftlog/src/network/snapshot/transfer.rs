@@ -58,7 +58,8 @@ pub(crate) async fn send(
     snapshot: &SnapshotData,
     outgoing: Outgoing,
 ) -> Result<Vote, Status> {
-    let (host, dir) = (outgoing.host, &outgoing.dir);
+    let host = outgoing.host;
+    let dir = &outgoing.dir;
     let kept_log = lag.send_state(to);
     let applied = snapshot.write(dir).await.map_err(internal)?;
     let Some(last) = applied.last else { return Err(internal("there is no state to send")) };
@@ -114,7 +115,8 @@ impl SnapshotSender<'_> {
         let began = Instant::now();
         let mut progressed = began;
         loop {
-            let (attempted, received_before) = (Instant::now(), self.received_bytes);
+            let attempted = Instant::now();
+            let received_before = self.received_bytes;
             let error = match self.attempt().await {
                 Ok(done) => return Ok(done),
                 Err(error) => error,
@@ -142,7 +144,9 @@ impl SnapshotSender<'_> {
     }
 
     async fn attempt(&mut self) -> Result<SnapshotDone, Status> {
-        let (links, to, host) = (self.links, self.to, self.checkpoint.host);
+        let links = self.links;
+        let to = self.to;
+        let host = self.checkpoint.host;
         let have: SnapshotHave =
             links.unary(to, Purpose::Bulk, wire::SNAPSHOT_OFFER, self.offer.clone()).await?;
         if let Some(done) = have.done {
@@ -153,7 +157,8 @@ impl SnapshotSender<'_> {
             // A newer snapshot costs the same now, and needs less of the log.
             return Err(Status::failed_precondition("the receiver has lost the files that it had received"));
         }
-        let (checkpoint, (reader, read)) = (Arc::clone(self.checkpoint), mpsc::channel(PIECES_WAITING));
+        let checkpoint = Arc::clone(self.checkpoint);
+        let (reader, read) = mpsc::channel(PIECES_WAITING);
         let reading = async move { checkpoint.read(&have.bytes, &reader).await };
         let reading = async {
             let worker = host.worker("raftlog-send", reading)?;

@@ -11,7 +11,8 @@ use crate::{Change, ChangeError, Member};
 async fn a_change_that_was_checked_without_an_abandoned_one_is_refused() {
     let members = Members::open(|_| {}).await;
     let (id, _) = members.settled().await;
-    let (leader, followers) = (&members.nodes[&id], [id % 3 + 1, (id + 1) % 3 + 1]);
+    let leader = &members.nodes[&id];
+    let followers = [id % 3 + 1, (id + 1) % 3 + 1];
     let add = |id| Change::AddLearner { id, member: Member { peer_urls: vec!["9".to_owned()] } };
     leader.propose("committed".into()).await.unwrap();
     let basis = leader.membership_position().unwrap();

@@ -29,7 +29,8 @@ impl Dial for Handshakes {
 
     fn dial_within(&self, url: String, timeout: Duration) -> BoxFuture<'static, io::Result<Box<dyn Io>>> {
         self.count.fetch_add(1, Ordering::Relaxed);
-        let (accepted, delay) = (self.host.dial_within(url, timeout), self.delay);
+        let accepted = self.host.dial_within(url, timeout);
+        let delay = self.delay;
         async move {
             let io = accepted.await?;
             sleep(delay).await;
@@ -70,7 +71,8 @@ async fn a_silent_member_is_reported_but_keeps_its_connections_for_five_election
         let (members, connections) = open(3, Duration::ZERO).await;
         let (leader, _) = members.settled().await;
         sleep(3 * ELECTION).await;
-        let (silent, before) = (leader % 3 + 1, connections.load(Ordering::Relaxed));
+        let silent = leader % 3 + 1;
+        let before = connections.load(Ordering::Relaxed);
         let hold = |is_held| {
             for other in 1..=3 {
                 members.pipes.hold(silent, other, is_held);
@@ -95,7 +97,8 @@ async fn a_proposal_waits_as_long_for_a_paused_leader_as_for_one_that_hands_over
     for is_paused in [true, false] {
         let (members, _) = open(3, Duration::ZERO).await;
         let (leader, _) = members.settled().await;
-        let (follower, other) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+        let follower = leader % 3 + 1;
+        let other = (leader + 1) % 3 + 1;
         members.write(follower).await;
         members.pipes.hold(follower, leader, true);
         for (from, to) in [(leader, follower), (leader, other), (other, leader)] {
@@ -125,7 +128,8 @@ async fn a_proposal_waits_as_long_for_a_paused_leader_as_for_one_that_hands_over
 async fn a_call_to_a_host_that_accepts_nothing_fails_unsent_after_one_election_timeout() {
     let (members, _) = open(3, Duration::ZERO).await;
     members.pipes.cut(Cuts { attempts: Attempts::Hang, ..Cuts::isolate(3) });
-    let (links, began) = (&members.nodes[&1].inner.links, Instant::now());
+    let links = &members.nodes[&1].inner.links;
+    let began = Instant::now();
     let pong = links.unary_at::<_, PingMessage>(3, "3", wire::PING, PingMessage {}).await;
     assert!(links::never_sent(&pong.unwrap_err()));
     assert_eq!(began.elapsed(), ELECTION);

@@ -38,7 +38,8 @@ async fn late_acknowledgements_confirm_no_read() {
     for (entries, gap, is_reversed) in sweep() {
         let members = Members::open(|_| {}).await;
         let (old, term) = members.settled().await;
-        let (leader, mut others) = (members.nodes[&old].clone(), [old % 3 + 1, (old + 1) % 3 + 1]);
+        let leader = members.nodes[&old].clone();
+        let mut others = [old % 3 + 1, (old + 1) % 3 + 1];
         leader.propose("old".into()).await.unwrap();
         for other in others {
             members.pipes.hold(other, old, true);

@@ -11,7 +11,8 @@ async fn a_snapshot_is_not_installed_if_the_log_has_its_last_entry() {
     for later in 0..3 {
         let members = Members::open(|_| {}).await;
         let (id, term) = members.settled().await;
-        let (leader, others) = (&members.nodes[&id], [id % 3 + 1, (id + 1) % 3 + 1]);
+        let leader = &members.nodes[&id];
+        let others = [id % 3 + 1, (id + 1) % 3 + 1];
         let follower = &members.nodes[&others[0]];
         let before = leader.propose("committed".into()).await.unwrap();
         follower.wait_applied(before.index).await.unwrap();
@@ -19,11 +20,13 @@ async fn a_snapshot_is_not_installed_if_the_log_has_its_last_entry() {
         // The follower gets the entries, but does not learn that they are committed.
         others.iter().for_each(|other| members.pipes.hold(*other, id, true));
         (0..=later).for_each(|_| drop(leader.propose("late".into())));
-        let (last, end) = (crate::LogId { term, index: before.index + 1 }, before.index + 1 + later);
+        let last = crate::LogId { term, index: before.index + 1 };
+        let end = before.index + 1 + later;
         until("the entries", || follower.status().last.filter(|found| found.index == end)).await;
 
         let meta = SnapshotMeta { last_log_id: Some(types::to_raft(last)), ..SnapshotMeta::default() };
-        let (vote, missing) = (Vote::new_committed(term, id), SnapshotData::received("missing".into()));
+        let vote = Vote::new_committed(term, id);
+        let missing = SnapshotData::received("missing".into());
         assert_eq!(install(&follower.inner.raft, vote, meta, missing).await.unwrap(), vote);
         follower.wait_applied(last.index).await.unwrap();
         others.iter().for_each(|other| members.pipes.hold(*other, id, false));

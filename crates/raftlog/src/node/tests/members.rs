@@ -123,7 +123,8 @@ impl Pipes {
         mut from: impl AsyncRead + Unpin,
         mut to: impl AsyncWrite + Unpin,
     ) {
-        let (mut held, mut bytes) = (self.held.subscribe(), vec![0; 1 << 16]);
+        let mut held = self.held.subscribe();
+        let mut bytes = vec![0; 1 << 16];
         while let Ok(length @ 1..) = from.read(&mut bytes).await {
             drop(held.wait_for(|held| !held.contains(&way)).await);
             if to.write_all(&bytes[..length]).await.is_err() {
@@ -141,7 +142,8 @@ struct End {
 
 impl Dial for End {
     fn dial(&self, url: String) -> BoxFuture<'static, io::Result<Box<dyn Io>>> {
-        let (from, to): (u64, u64) = (self.member, url.parse().unwrap());
+        let from: u64 = self.member;
+        let to: u64 = url.parse().unwrap();
         let is_cut = move |cuts: &Cuts| cuts.part(from, to);
         let mut cuts = self.pipes.cuts.subscribe();
         let peers = self.pipes.services.lock().unwrap().get(&to).cloned();
@@ -161,8 +163,11 @@ impl Dial for End {
             _ => {}
         }
         let Some(peers) = peers else { return fail(io::ErrorKind::ConnectionRefused) };
-        let ((ours, near), (far, theirs)) = (tokio::io::duplex(1 << 20), tokio::io::duplex(1 << 20));
-        let (pipes, near, far) = (self.pipes.clone(), tokio::io::split(near), tokio::io::split(far));
+        let (ours, near) = tokio::io::duplex(1 << 20);
+        let (far, theirs) = tokio::io::duplex(1 << 20);
+        let pipes = self.pipes.clone();
+        let near = tokio::io::split(near);
+        let far = tokio::io::split(far);
         tokio::spawn(async move {
             let service = service_fn(move |request| {
                 let peers = peers.clone();
@@ -250,7 +255,9 @@ impl Members {
     }
 
     pub(crate) async fn open_of(count: u64, edit: impl Fn(&mut Config)) -> Self {
-        let (pipes, mut nodes, mut disks) = (Pipes::default(), BTreeMap::new(), BTreeMap::new());
+        let pipes = Pipes::default();
+        let mut nodes = BTreeMap::new();
+        let mut disks = BTreeMap::new();
         let machines: BTreeMap<_, _> = (1..=count).map(|id| (id, Machine::fast())).collect();
         for id in 1..=count {
             // The log is in memory. With so few entries no snapshot is created.

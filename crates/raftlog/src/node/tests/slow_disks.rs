@@ -37,7 +37,8 @@ async fn a_read_at_the_leader_waits_for_no_disk() {
         for _ in 0..100 {
             drop(leader.propose("write".into()));
             sleep(3 * MILLISECOND).await;
-            let (begun, applied) = (Instant::now(), leader.status().applied);
+            let begun = Instant::now();
+            let applied = leader.status().applied;
             let index = leader.read_index().await.unwrap();
             leader.wait_applied(index).await.unwrap();
             assert_eq!(begun.elapsed(), Duration::ZERO, "syncs of {syncs:?} ms");
@@ -51,7 +52,8 @@ async fn a_read_at_the_leader_waits_for_no_disk() {
 async fn followers_wait_at_most_a_heartbeat_interval_for_the_disk_of_the_leader() {
     for sync in [60, 90, 150, 400] {
         let (members, [leader, follower, _]) = with_syncs([sync, 0, 0]).await;
-        let (leader, follower) = (&members.nodes[&leader], &members.nodes[&follower]);
+        let leader = &members.nodes[&leader];
+        let follower = &members.nodes[&follower];
         for _ in 0..10 {
             drop(leader.propose("write".into()));
             sleep(3 * MILLISECOND).await;
@@ -234,7 +236,8 @@ async fn a_transfer_under_load_waits_for_the_slow_disk_of_its_target() {
 #[tokio::test(start_paused = true)]
 async fn the_target_of_a_transfer_campaigns_only_with_the_last_entry() {
     let (members, [leader, target, _]) = with_syncs([0; 3]).await;
-    let (old, status) = (&members.nodes[&leader], members.nodes[&leader].status());
+    let old = &members.nodes[&leader];
+    let status = members.nodes[&leader].status();
     let last = status.last.map(|last| LogIdRecord::new(LogId { index: last.index + 1, ..last }));
     let vote = Some(VoteRecord::new(&Vote::new_committed(status.term, leader)));
     let request = TransferRequest { vote, to: target, last };
@@ -274,7 +277,8 @@ async fn a_follower_has_no_leader_while_its_disk_hangs() {
 async fn a_member_is_stuck_if_its_disk_hangs_while_its_last_peer_is_removed() {
     let members = Members::open_of(1, |_| {}).await;
     members.write(1).await;
-    let (node, member) = (&members.nodes[&1], Member { peer_urls: vec!["2".to_owned()] });
+    let node = &members.nodes[&1];
+    let member = Member { peer_urls: vec!["2".to_owned()] };
     node.change_membership(Change::AddLearner { id: 2, member }, Bytes::new()).await.unwrap();
     sleep(2 * ELECTION).await;
     *members.machines[&1].sync.lock().unwrap() = 20 * ELECTION;

@@ -129,7 +129,8 @@ pub(super) async fn identity(
     let drawn = || JoiningFile { id: life::random(host), unlisted: BTreeSet::new(), request: 0 };
     let mut stored = JoiningFile::read(data_dir)?.unwrap_or_else(drawn);
     if stored.request < restorer.number() {
-        (stored.request, stored.unlisted) = (restorer.number(), BTreeSet::new());
+        stored.request = restorer.number();
+        stored.unlisted = BTreeSet::new();
     }
     stored.write(data_dir)?;
     let newcomer = Newcomer { config, data_dir, host, dial, port, listed, urls, stored, restorer };
@@ -188,7 +189,8 @@ impl Newcomer<'_, '_> {
     /// Runs rounds until the member has an identity, or has moved its data aside.
     async fn run(mut self) -> Result<Option<(Identity, Origin)>> {
         self.report(None);
-        let (mut logged, mut repeats) = (String::new(), 0);
+        let mut logged = String::new();
+        let mut repeats = 0;
         loop {
             let round = self.round().await?;
             self.port.set_obstacle(None);
@@ -212,7 +214,8 @@ impl Newcomer<'_, '_> {
                 } else {
                     tracing::warn!(reason, request, "waiting to found or join a cluster");
                 }
-                (logged, repeats) = (reason, 0);
+                logged = reason;
+                repeats = 0;
             }
             tokio::time::sleep(pause).await;
         }
@@ -509,7 +512,8 @@ impl Newcomer<'_, '_> {
             peer_urls: texts(&self.urls),
             is_learner: self.config.observer,
         };
-        let (dial, timeout) = (self.dial, self.config.request_timeout());
+        let dial = self.dial;
+        let timeout = self.config.request_timeout();
         let mut responses: FuturesUnordered<_> =
             members.iter().map(|urls| join_call::ask_to_join(dial, urls, &request, timeout)).collect();
         let reason = format!(

@@ -140,7 +140,8 @@ async fn registered(client: &Client, registry: &Registry) -> Result<Registered, 
 
 /// The key and value of a member; `None` if they are invalid.
 fn member(key: &[u8], value: &[u8]) -> Option<(String, String)> {
-    let (key, value) = (std::str::from_utf8(key).ok()?.trim(), std::str::from_utf8(value).ok()?.trim());
+    let key = std::str::from_utf8(key).ok()?.trim();
+    let value = std::str::from_utf8(value).ok()?.trim();
     match InitialCluster::parse(value) {
         Ok(_) => {
             tracing::info!(member = value, "found peer from discovery service");
@@ -203,10 +204,12 @@ fn options(registry: &Registry) -> ConnectOptions {
     let mut tls = TlsOptions::new().insecure_skip_verify(registry.insecure_skip_tls_verify);
     let mut is_secure = registry.insecure_skip_tls_verify;
     if let Some(authority) = &registry.cacert {
-        (tls, is_secure) = (tls.ca_file(authority), true);
+        tls = tls.ca_file(authority);
+        is_secure = true;
     }
     if let (Some(cert), Some(key)) = (&registry.cert, &registry.key) {
-        (tls, is_secure) = (tls.certificate_files(cert, key), true);
+        tls = tls.certificate_files(cert, key);
+        is_secure = true;
     }
     if is_secure {
         options = options.tls(tls);

@@ -142,8 +142,8 @@ mod tests {
     #[test]
     fn a_host_with_several_addresses_matches_by_any_of_them() {
         let urls = |texts: &[&str]| texts.iter().map(|text| (*text).to_owned()).collect::<Vec<_>>();
-        let (host, other) =
-            (urls(&["http://10.0.0.2:1", "http://[2001:db8::2]:1"]), urls(&["http://10.0.0.3:1"]));
+        let host = urls(&["http://10.0.0.2:1", "http://[2001:db8::2]:1"]);
+        let other = urls(&["http://10.0.0.3:1"]);
         let by_address = urls(&["http://[2001:db8::2]:1"]);
         assert_eq!(matched(&[host.clone(), other.clone()], vec![other.clone(), by_address]), Ok(()));
         assert_eq!(

@@ -97,7 +97,8 @@ impl<'a> Restorer<'a> {
     pub(crate) fn new(config: &'a Config, host: Host) -> Result<Self> {
         let request = RestoreRequest::parse(&config.restore_request)
             .map_err(|why| Error::config(format!("--restore-request {why}")))?;
-        let (has_backup, is_requested) = (!config.backup_location.is_empty(), request.number > 0);
+        let has_backup = !config.backup_location.is_empty();
+        let is_requested = request.number > 0;
         if (has_backup || is_requested) && !config.auto_join {
             return Err(Error::config("--backup-location and --restore-request need --auto-join"));
         }
@@ -193,7 +194,8 @@ impl<'a> Restorer<'a> {
 
     /// What the operator can do while all listed members are empty, and no request applies to them.
     pub(super) fn choices(&self) -> String {
-        let (Config { backup_location, restore_from, .. }, clusters) = (self.config, self.saved_clusters());
+        let Config { backup_location, restore_from, .. } = self.config;
+        let clusters = self.saved_clusters();
         let is_done = saved_number(clusters) >= Some(self.request.number);
         let unused = match (self.request.number, self.request.cluster) {
             (0, _) => String::new(),
@@ -249,14 +251,16 @@ impl<'a> Restorer<'a> {
     /// # Errors
     /// Fails if the data directory cannot be read or written.
     pub(super) fn open_old_data(&mut self) -> Result<Option<(DataDir, MemberId)>> {
-        let (config, number) = (self.config, self.request.number);
+        let config = self.config;
+        let number = self.request.number;
         if number == 0 || datadir::data_dir::state_dir(&config.data_dir)?.is_none() {
             return Ok(None);
         }
         // A restore also replaces diverged data.
         let data_dir = DataDir::open_to_force(&config.data_dir)?;
         let Some(identity) = data_dir.identity()? else { return Ok(None) };
-        let (cluster, mut origin) = (identity.cluster_id.get(), data_dir.origin()?);
+        let cluster = identity.cluster_id.get();
+        let mut origin = data_dir.origin()?;
         place_state(&data_dir, identity.cluster_id)?;
         // Only the offline tools write a state without a log.
         let has_run = data_dir.has_had_log() || data_dir.log(config.wal_dir.as_deref()).exists();
@@ -292,7 +296,10 @@ impl<'a> Restorer<'a> {
             checked = self.export(&plan, data_dir).await.map(drop);
         }
         match checked.and(clear(data_dir)) {
-            Ok(()) => (self.is_checked, self.backoff) = (true, RETRY_INTERVAL),
+            Ok(()) => {
+                self.is_checked = true;
+                self.backoff = RETRY_INTERVAL;
+            }
             Err(error) => self.back_off(&format!("{error}. The data of this member is unchanged")).await,
         }
     }
@@ -341,8 +348,9 @@ impl<'a> Restorer<'a> {
     /// The revision of the member's data, including the end of its log; 0 if the data is damaged. This reads a copy, for
     /// which the member needs about as much space as for the restored state.
     async fn read_revision(&self, data_dir: &DataDir) -> Result<i64> {
-        let (member, scratch, mut options) =
-            (data_dir.member.clone(), work_dir(data_dir), LogOptions::default());
+        let member = data_dir.member.clone();
+        let scratch = work_dir(data_dir);
+        let mut options = LogOptions::default();
         options.allow_loss = true;
         clear(data_dir)?;
         private_dir(&scratch)?;
@@ -393,8 +401,8 @@ impl<'a> Restorer<'a> {
         let number = plan.request.number;
         let cluster_id = ClusterId::new(restored_cluster_id(number, self.host.random()));
         let (members, others): (Vec<_>, Vec<_>) = founders.into_iter().partition(|member| member.id == own);
-        let (identity, mut origin) =
-            (Identity::new(MemberId::new(own), cluster_id), Origin::founded(members));
+        let identity = Identity::new(MemberId::new(own), cluster_id);
+        let mut origin = Origin::founded(members);
         origin.invited = others.iter().map(|member| member.id).collect();
         if plan.request.is_empty {
             tracing::warn!(number, "founding an empty cluster, as requested");

@@ -33,7 +33,9 @@ async fn cluster_from(config: &Config, resolver: &Resolver) -> Result<String, Er
         name => format!("-{name}"),
     };
     let own = own_addresses(config, resolver).await.map_err(|why| failed(&why))?;
-    let (mut found, mut failures, mut unnamed) = (Vec::new(), Vec::new(), 0);
+    let mut found = Vec::new();
+    let mut failures = Vec::new();
+    let mut unnamed = 0;
     for (scheme, service) in [("https", "etcd-server-ssl"), ("http", "etcd-server")] {
         let service = format!("{service}{suffix}");
         let asked = records(config, resolver, (scheme, &service), &own, &mut unnamed).await;
@@ -73,7 +75,8 @@ async fn records(
 ) -> Result<Vec<String>, String> {
     let name = format!("_{service}._tcp.{}", config.discovery.srv);
     let services = resolver.services(&name).await.map_err(|error| error.to_string())?;
-    let (mut members, mut why) = (Vec::new(), format!("lookup {name}: no such host"));
+    let mut members = Vec::new();
+    let mut why = format!("lookup {name}: no such host");
     for record in services {
         let addresses = match resolver.addresses(&record.target).await {
             Ok(addresses) => addresses,

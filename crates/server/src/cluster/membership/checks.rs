@@ -51,7 +51,8 @@ impl ClusterView {
     pub(super) fn may_add(&self, new: &Member) -> Result<(), Status> {
         let voters = self.voters().count();
         if self.strict {
-            let (after, started) = (voters + 1, self.started());
+            let after = voters + 1;
+            let started = self.started();
             // A second member may always be added, although one of two members is no quorum.
             let is_second = after == 2 && started == 1;
             if !new.is_learner && !is_second && started < quorum(after) {
@@ -269,7 +270,8 @@ mod tests {
 
     #[test]
     fn a_learner_can_be_promoted_with_nine_tenths_of_the_log() {
-        let (few, cluster) = (cluster("VnnnL"), cluster("VVL"));
+        let few = cluster("VnnnL");
+        let cluster = cluster("VVL");
         for (id, matched, expected) in [
             (3, Some(90), Ok(())),
             (3, Some(89), Err(status::LEARNER_NOT_READY)),

@@ -75,7 +75,8 @@ impl JoinHandler {
 
     /// Returns when the cluster has the member.
     pub(crate) async fn admit(&self, request: JoinRequest) -> Result<(), JoinError> {
-        let (membership, member) = (&self.membership, &self.membership.member);
+        let membership = &self.membership;
+        let member = &self.membership.member;
         if request.cluster_id != member.cluster_id.get() {
             return Err(JoinError::NotLeader);
         }
@@ -144,7 +145,8 @@ fn predecessor(
     let shared =
         |member: &Member| member.peer_ur_ls.iter().filter(|url| new.peer_ur_ls.contains(url)).count();
     let refuse = |member: &Member, problem: &str| {
-        let (id, urls) = (MemberId::new(member.id), member.peer_ur_ls.join(","));
+        let id = MemberId::new(member.id);
+        let urls = member.peer_ur_ls.join(",");
         Err(JoinError::Refused(format!("member {id} ({:?} at {urls}) {problem}", member.name)))
     };
     let old = cluster.members.values().find(|member| shared(member) > 0);

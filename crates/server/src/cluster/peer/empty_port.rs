@@ -64,7 +64,8 @@ impl EmptyPort {
     /// Records a raft call, which shows that a cluster counts on a member at this address.
     pub(super) fn record_call(&self, headers: &HeaderMap) {
         let heard = &mut *self.0.lock();
-        (heard.called, heard.was_called) = (Instant::now(), true);
+        heard.called = Instant::now();
+        heard.was_called = true;
         for url in PeerService::caller_urls(headers).filter_map(|url| Url::parse(url).ok()) {
             if !heard.callers.contains(&url) {
                 heard.callers.push_back(url);

@@ -17,8 +17,10 @@ pub fn gateway(bytes: &[u8]) {
 /// Checks that frames mean the same however they are split, and that the decoder keeps only a few bytes.
 pub fn websocket(bytes: &[u8]) {
     let decode = |size: usize| {
-        let (mut decoder, mut data, mut ends, mut others) =
-            (InputDecoder::default(), Vec::new(), Vec::new(), Vec::new());
+        let mut decoder = InputDecoder::default();
+        let mut data = Vec::new();
+        let mut ends = Vec::new();
+        let mut others = Vec::new();
         for chunk in bytes.chunks(size) {
             decoder.buffer.extend_from_slice(chunk);
             while let Some(input) = decoder.decode() {

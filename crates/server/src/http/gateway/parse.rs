@@ -28,7 +28,8 @@ const URL_SAFE: GeneralPurpose = GeneralPurpose::new(&alphabet::URL_SAFE, PADDIN
 pub(super) fn parse(message: &MessageDescriptor, object: &[u8]) -> Result<Vec<u8>, Failure> {
     serde_json::from_slice::<IgnoredAny>(object).map_err(|error| malformed(&error))?;
     let text = str::from_utf8(object).map_err(|_| Failure::invalid("proto: invalid UTF-8 in string"))?;
-    let (mut parser, mut wire) = (Parser { text, at: 0, depth: 0 }, Vec::with_capacity(object.len()));
+    let mut parser = Parser { text, at: 0, depth: 0 };
+    let mut wire = Vec::with_capacity(object.len());
     match parser.message(message, &mut wire) {
         Ok(()) => Ok(wire),
         Err(why) => Err(Failure::invalid(format!("proto: {why}"))),
@@ -125,7 +126,8 @@ impl<'a> Parser<'a> {
         if self.depth > DEPTH_MAX {
             return Err("exceeded max recursion depth".to_owned());
         }
-        let (mut fields, mut oneofs) = (Vec::new(), Vec::new());
+        let mut fields = Vec::new();
+        let mut oneofs = Vec::new();
         loop {
             let token = self.next();
             if token.text == "}" {
@@ -148,7 +150,8 @@ impl<'a> Parser<'a> {
             }
             if let Some(oneof) = field.containing_oneof() {
                 if oneofs.contains(&oneof) {
-                    let (place, oneof) = (self.place(token), oneof.full_name());
+                    let place = self.place(token);
+                    let oneof = oneof.full_name();
                     return Err(format!(
                         "{place}: error parsing {}, oneof {oneof} is already set",
                         token.text
@@ -181,7 +184,8 @@ impl<'a> Parser<'a> {
                 Kind::Enum(_) => "enum".to_owned(),
                 kind => format!("{kind:?}"),
             };
-            let (place, name) = (self.place(token), field.json_name());
+            let place = self.place(token);
+            let name = field.json_name();
             let shown = token.shown(field.kind() == Kind::String || field.name().contains("password"));
             format!("{place}: invalid value for {kind} field {name}: {shown}")
         })
@@ -261,8 +265,8 @@ fn integer(token: &str) -> Option<i128> {
     let (whole, fraction) = digits.split_once('.').unwrap_or((digits, ""));
     let fraction = fraction.trim_end_matches('0');
     let shift = exponent.parse::<i32>().ok()?.checked_sub(i32::try_from(fraction.len()).ok()?)?;
-    let (value, power) =
-        (format!("{whole}{fraction}").parse::<i128>().ok()?, 10_i128.checked_pow(shift.unsigned_abs()));
+    let value = format!("{whole}{fraction}").parse::<i128>().ok()?;
+    let power = 10_i128.checked_pow(shift.unsigned_abs());
     match power {
         _ if value == 0 => Some(0),
         Some(power) if shift >= 0 => value.checked_mul(power),
@@ -386,7 +390,8 @@ mod tests {
     #[test]
     fn too_deeply_nested_objects_are_refused() {
         let nested = |depth: usize| {
-            let (open, close) = (r#"{"success":[{"request_txn":"#.repeat(depth), "}]}".repeat(depth));
+            let open = r#"{"success":[{"request_txn":"#.repeat(depth);
+            let close = "}]}".repeat(depth);
             read::<TxnRequest>("TxnRequest", &format!("{open}{{}}{close}"))
         };
         nested(40).unwrap();

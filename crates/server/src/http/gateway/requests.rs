@@ -35,7 +35,8 @@ impl<B> Requests<B> {
         limit: usize,
         partial: Partial<'static>,
     ) -> Self {
-        let (buffer, scan) = (BytesMut::new(), Scan::default());
+        let buffer = BytesMut::new();
+        let scan = Scan::default();
         Self { body, message, buffer, scan, is_due: is_unary, limit: limit.saturating_mul(2), partial }
     }
 

@@ -93,7 +93,8 @@ pub(super) async fn serve(
     let _head =
         memory.reserve(head.headers.iter().map(|(name, value)| name.as_str().len() + value.len()).sum());
     let (reader, writer) = tokio::io::split(TokioIo::new(io));
-    let (writer, (pieces, mut body)) = (SocketWriter::new(writer, memory), mpsc::channel(1));
+    let writer = SocketWriter::new(writer, memory);
+    let (pieces, mut body) = mpsc::channel(1);
     let body =
         stream::poll_fn(move |cx| body.poll_recv(cx)).map(|piece: Bytes| io::Result::Ok(Frame::data(piece)));
     let call = async {
@@ -120,7 +121,8 @@ async fn receive(
     pieces: mpsc::Sender<Bytes>,
     is_streaming: bool,
 ) -> io::Result<()> {
-    let (mut decoder, mut pieces) = (InputDecoder::default(), Some(pieces));
+    let mut decoder = InputDecoder::default();
+    let mut pieces = Some(pieces);
     loop {
         match decoder.decode() {
             Some(ClientInput::Piece { bytes, ends_message }) => {

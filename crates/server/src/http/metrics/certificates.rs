@@ -12,7 +12,8 @@ pub(super) fn write(page: &mut Page, server: &GrpcServer) {
     ] {
         page.about(name, "gauge", help);
         for certificate in &certificates {
-            let (flag, subject) = (&certificate.source, escaped(&certificate.subject));
+            let flag = &certificate.source;
+            let subject = escaped(&certificate.subject);
             let time = if is_end { certificate.not_after } else { certificate.not_before };
             page.line(format_args!("{name}{{flag=\"{flag}\",subject=\"{subject}\"}} {time}"));
         }

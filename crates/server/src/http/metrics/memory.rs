@@ -4,7 +4,8 @@ use super::page::Page;
 use crate::services::GrpcServer;
 
 pub(super) fn write(page: &mut Page, server: &GrpcServer, watches: watch::Stats) {
-    let (member, check) = (&server.member, server.member.memory.last());
+    let member = &server.member;
+    let check = server.member.memory.last();
     page.gauge(
         "etcd_rs_memory_limit_bytes",
         "Memory that the member divides.",

@@ -29,7 +29,8 @@ pub(super) fn write(page: &mut Page) {
     let Some(usage) = fs::read_to_string("/proc/self/stat").ok().and_then(|stat| Usage::parse(&stat)) else {
         return;
     };
-    let (ticks, bytes) = (rustix::param::clock_ticks_per_second() as f64, rustix::param::page_size() as u64);
+    let ticks = rustix::param::clock_ticks_per_second() as f64;
+    let bytes = rustix::param::page_size() as u64;
     page.counter(
         "process_cpu_seconds_total",
         "Total user and system CPU time spent in seconds.",
@@ -74,7 +75,8 @@ impl Usage {
 /// Reads an IP statistic. For each protocol the table has a line of names and a line of values.
 fn ip_statistic(netstat: &str, name: &str) -> Option<u64> {
     let mut lines = netstat.lines().filter_map(|line| line.strip_prefix("IpExt: "));
-    let (names, numbers) = (lines.next()?, lines.next()?);
+    let names = lines.next()?;
+    let numbers = lines.next()?;
     let at = names.split(' ').position(|found| found == name)?;
     numbers.split(' ').nth(at)?.parse().ok()
 }

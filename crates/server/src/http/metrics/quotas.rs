@@ -12,7 +12,8 @@ use crate::services::GrpcServer;
 const RESOURCES: [&str; 3] = ["bytes", "keys", "history"];
 
 pub(super) fn write(page: &mut Page, server: &GrpcServer) {
-    let (member, refusals) = (&server.member, &server.member.refusals);
+    let member = &server.member;
+    let refusals = &server.member.refusals;
     let name = "etcd_rs_quota_refusals_total";
     page.about(name, "counter", "Writes through this member that a quota refused.");
     let kinds = RESOURCES.into_iter().zip([&refusals.bytes, &refusals.keys, &refusals.history]);
@@ -21,7 +22,8 @@ pub(super) fn write(page: &mut Page, server: &GrpcServer) {
     }
 
     let quotas = member.prefix_quotas.read().to_vec();
-    let (view, are_public) = (member.reader.read(), !member.users.enabled());
+    let view = member.reader.read();
+    let are_public = !member.users.enabled();
     let mut fullest = [0.0_f64; RESOURCES.len()];
     let mut named = Vec::new();
     for (quota, history) in &quotas {

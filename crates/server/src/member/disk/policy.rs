@@ -129,7 +129,8 @@ pub(crate) struct Decision {
 
 /// Returns the decision that follows `last`.
 pub(crate) fn decide(facts: &Facts, last: &Decision) -> Decision {
-    let (reserve, workspace) = (facts.reserve(), facts.state.workspace_bytes());
+    let reserve = facts.reserve();
+    let workspace = facts.state.workspace_bytes();
     // A rewrite leaves the dead records out. Small records take more space in a file than they count.
     let rewritten = workspace.min(facts.live + facts.live / 2);
     let margin = MARGIN_BYTES_MAX.min(facts.state.total_bytes / 2);

@@ -30,7 +30,8 @@ pub(crate) async fn time_to_live(
     server: &GrpcServer,
     request: LeaseTimeToLiveRequest,
 ) -> Result<LeaseTimeToLiveResponse, Failure> {
-    let (id, keys) = (LeaseId::new(request.id), request.keys);
+    let id = LeaseId::new(request.id);
+    let keys = request.keys;
     let own = |response| LeaseTimeToLiveResponse { header: Some(server.member.header_now()), ..response };
     if server.member.standby.is_active()
         && let Some(response) =

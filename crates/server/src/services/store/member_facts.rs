@@ -33,12 +33,14 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_millis(750);
 const KUBERNETES_DELAY_SECONDS: f64 = 900.0;
 
 pub(crate) async fn collect(server: &GrpcServer) -> MemberFacts {
-    let (member, config) = (&server.member, &server.config);
+    let member = &server.member;
+    let config = &server.config;
     let (recent, handshake_errors, links) =
         join3(server.trends.facts(), Box::pin(handshake_errors(server)), Box::pin(links(server))).await;
     let standby = standby::known_status(server);
     let is_standby = !matches!(standby.role(), Role::Primary | Role::Fenced);
-    let (disk, memory) = (member.disk.last(), member.memory.last());
+    let disk = member.disk.last();
+    let memory = member.memory.last();
     let last_compaction = member.compactions.times.last.load(Ordering::Relaxed);
     let shared = Arc::clone(member);
     let layout = Layout { data_dir: config.data_dir.clone(), wal_dir: None };
@@ -129,7 +131,8 @@ async fn links(server: &GrpcServer) -> BTreeMap<u64, bool> {
 
 /// Opens a new connection to each active peer, because existing connections survive a bad certificate renewal.
 async fn handshake_errors(server: &GrpcServer) -> BTreeMap<u64, String> {
-    let (mut peers, links) = (server.member.members.list(), server.node.metrics().peers);
+    let mut peers = server.member.members.list();
+    let links = server.node.metrics().peers;
     peers.retain(|peer| links.get(&peer.id).is_some_and(|link| link.is_active));
     let errors = peers.iter().map(|peer| async {
         Some((peer.id, timeout(HANDSHAKE_TIMEOUT, handshake_error(server, peer)).await.ok()??))
@@ -139,7 +142,8 @@ async fn handshake_errors(server: &GrpcServer) -> BTreeMap<u64, String> {
 
 /// `None` if one URL works, or accepts no connection: a firewall may allow only the other direction.
 async fn handshake_error(server: &GrpcServer, peer: &Member) -> Option<String> {
-    let (dial, mut last) = (&*server.security.dial, None);
+    let dial = &*server.security.dial;
+    let mut last = None;
     for url in &peer.peer_ur_ls {
         let url = Url::parse(url).ok().filter(|url| url.scheme().is_tls())?;
         // A peer that rejects this member's certificate says so only after the handshake.

@@ -110,8 +110,8 @@ async fn survey(
 }
 
 async fn ask_all(server: &GrpcServer) -> Responses {
-    let (members, wanted) =
-        (server.member.members.list(), PeerRequest { facts: true, ..PeerRequest::default() });
+    let members = server.member.members.list();
+    let wanted = PeerRequest { facts: true, ..PeerRequest::default() };
     let ask = |id| member_reports::ask_for(&server.node, id, wanted.clone(), TIMEOUT);
     let responses = join_all(members.iter().map(|member| ask(member.id))).await;
     let newest = responses.iter().flatten().map(|(status, ..)| applied(status)).max().unwrap_or(0);
@@ -187,10 +187,14 @@ fn surveyed(
             return surveyed;
         }
     };
-    (surveyed.presence, surveyed.lag) = (Presence::Responds, Some(*lag as f64));
+    surveyed.presence = Presence::Responds;
+    surveyed.lag = Some(*lag as f64);
     surveyed.version = Some(format!("etcd-rs {}", status.etcd_rs_version));
     match facts {
-        Some(facts) => (surveyed.clock, surveyed.facts) = (Some(facts.now), facts.clone()),
+        Some(facts) => {
+            surveyed.clock = Some(facts.now);
+            surveyed.facts = facts.clone();
+        }
         None => surveyed.why_unknown = "the member is starting".to_owned(),
     }
     if !is_root {

@@ -210,7 +210,8 @@ mod tests {
             let mut request = UsageRequest { separator: "/".into(), ..UsageRequest::default() };
             let mut children = Vec::new();
             loop {
-                let (mut scan, mut turns) = (PageScan::new(request.clone(), limit, entries_max), 1);
+                let mut scan = PageScan::new(request.clone(), limit, entries_max);
+                let mut turns = 1;
                 while scan.advance(&view).unwrap() {
                     turns += 1;
                 }

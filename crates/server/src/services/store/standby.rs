@@ -87,8 +87,12 @@ pub(crate) async fn forget(server: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) ->
 
 pub(crate) async fn details(server: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) -> Framed {
     decode::<StandbyDetailsRequest>(raw)?;
-    let (member, mut response) = (&server.member, StandbyDetailsResponse::default());
-    (response.header, response.warnings) = (Some(member.header_now()), server.standby.warnings());
+    let member = &server.member;
+    let mut response = StandbyDetailsResponse {
+        header: Some(member.header_now()),
+        warnings: server.standby.warnings(),
+        ..StandbyDetailsResponse::default()
+    };
     if !member.host.acts_as_etcd() {
         response.life = member.life.for_standby(&member.members);
     }

@@ -70,7 +70,8 @@ pub(crate) async fn cluster_load(server: &Arc<GrpcServer>, _: &Caller, raw: &Byt
 }
 
 fn sum(request: &TopRequest, loads: Vec<LoadResponse>) -> (Vec<KeyLoad>, Vec<ClientLoad>) {
-    let (mut keys, mut clients) = (BTreeMap::new(), BTreeMap::new());
+    let mut keys = BTreeMap::new();
+    let mut clients = BTreeMap::new();
     for load in loads {
         for (heat, refused) in load.entries.into_iter().filter_map(|entry| Some((entry.heat?, entry.refused)))
         {
@@ -128,7 +129,8 @@ pub(crate) async fn measure(
 pub(crate) fn clients(request: &TopRequest, operations: &[Operation], seconds: f64) -> Vec<ClientLoad> {
     let mut found: BTreeMap<&ClientName, ClientLoad> = BTreeMap::new();
     for operation in operations.iter().filter(|operation| operation.name.starts_with(&request.prefix)) {
-        let (load, rate) = (found.entry(&operation.client).or_default(), operation.times / seconds);
+        let load = found.entry(&operation.client).or_default();
+        let rate = operation.times / seconds;
         match (operation.is_refused, operation.is_write) {
             (true, _) => load.refused += rate,
             (false, true) => load.writes += rate,
@@ -227,11 +229,13 @@ impl<'a> HeatTable<'a> {
         if name.len() > prefix.len() || is_key {
             change(self.found.entry((name, is_key)).or_default());
         }
-        let (mut end, mut levels) = (None, 0);
+        let mut end = None;
+        let mut levels = 0;
         while levels < (*depth).max(1)
             && let Some(next) = mvcc::end_of_level(name, end.unwrap_or(prefix.len()), separator)
         {
-            (end, levels) = (Some(next), levels + 1);
+            end = Some(next);
+            levels += 1;
         }
         if let Some(end) = end
             && (end < name.len() || is_key)
@@ -253,7 +257,8 @@ impl<'a> HeatTable<'a> {
             [heat.reads, heat.writes + refused, heat.bytes, watchers.round()]
         });
         let entries = rows.into_iter().map(|((name, is_key), HeatRow { heat, watchers, refused, .. })| {
-            let (prefix, watchers) = (Bytes::copy_from_slice(name), watchers.round() as i64);
+            let prefix = Bytes::copy_from_slice(name);
+            let watchers = watchers.round() as i64;
             KeyLoad { heat: Some(Heat { prefix, is_key, watchers, ..heat }), refused }
         });
         entries.collect()

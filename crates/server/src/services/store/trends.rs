@@ -138,7 +138,8 @@ impl Trends {
 fn recent(samples: &[TrendSample], now: &TrendSample, syncing: Duration) -> MemberFacts {
     let first = samples.first().unwrap_or(now);
     let ago = |age: Duration| samples.iter().rfind(|sample| sample.at + age <= now.at).unwrap_or(first);
-    let (previous, oldest) = (ago(INTERVAL), ago(WINDOW));
+    let previous = ago(INTERVAL);
+    let oldest = ago(WINDOW);
     let latency = |of: &dyn Fn(&TrendSample) -> Latency| {
         let starts = samples.iter().rev().filter(|sample| (oldest.at..=previous.at).contains(&sample.at));
         let enough = starts.map(|start| of(now).since(of(start))).find(|recent| recent.count >= EVENTS_MIN);
@@ -201,7 +202,8 @@ mod tests {
 
     /// The mean in milliseconds after some phases: the intervals of each, their fsyncs, and the milliseconds of those.
     fn mean_after(phases: &[(usize, f64, f64)]) -> Option<f64> {
-        let (mut samples, mut now) = (Vec::new(), TrendSample::default());
+        let mut samples = Vec::new();
+        let mut now = TrendSample::default();
         for (_, count, millis) in phases.iter().flat_map(|phase| std::iter::repeat_n(phase, phase.0)) {
             samples.push(now.clone());
             now.at += INTERVAL;

@@ -72,7 +72,8 @@ fn children(view: &ReadTxn, request: &UsageRequest) -> (Vec<Usage>, Bytes) {
 
 /// Returns as many children as a response may have, and where the next one begins.
 fn page(children: impl IntoIterator<Item = Child>, limit: usize) -> (Vec<Usage>, Bytes) {
-    let (mut page, mut bytes) = (Vec::new(), 0);
+    let mut page = Vec::new();
+    let mut bytes = 0;
     for child in children {
         bytes += child.prefix.len();
         let is_full = page.len() >= limit || bytes > PREFIX_BYTES_MAX;

@@ -16,7 +16,8 @@ fn variable(name: &str) -> Option<u64> {
 fn one_store_commits_and_keeps_every_write_and_serves_after_the_faults() {
     let all = || 0..variable("TAKEOVER_SEEDS").unwrap_or(400);
     let seeds = variable("TAKEOVER_SEED").map_or_else(all, |seed| seed..seed + 1);
-    let (is_sweep, mut seen) = (seeds.end - seeds.start >= 400, BTreeSet::new());
+    let is_sweep = seeds.end - seeds.start >= 400;
+    let mut seen = BTreeSet::new();
     for seed in seeds {
         seen.extend(World::run(seed, None).unwrap_or_else(|why| panic!("seed {seed}: {why}")));
     }

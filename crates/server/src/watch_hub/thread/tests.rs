@@ -122,7 +122,8 @@ fn a_compaction_waits_for_the_hub_and_cancels_only_a_watcher_that_lags() {
     for overflows in [false, true] {
         let (mut store, member) = new_member();
         let mut thread = thread(&member, LONG);
-        let (paused, unrelated) = (watch(&member, false), member.watches.open());
+        let paused = watch(&member, false);
+        let unrelated = member.watches.open();
         unrelated
             .create(WatchCreateRequest { key: "other".into(), ..Default::default() }, WatchUser::default());
         settle(&mut thread);
@@ -177,7 +178,8 @@ fn paused_streams_share_a_limit_and_get_all_their_events_later() {
         let (mut store, member) = new_member();
         member.watches.limit_unsent(LIMIT);
         let mut thread = thread(&member, LONG);
-        let (reading, paused) = (watch(&member, false), [(); 30].map(|()| member.watches.open()));
+        let reading = watch(&member, false);
+        let paused = [(); 30].map(|()| member.watches.open());
         let mut in_connections = [(); 30].map(|()| Vec::new());
         for revision in 2..300 {
             for (start_revision, (stream, held)) in (2..).zip(paused.iter().zip(&mut in_connections)) {
@@ -346,7 +348,8 @@ fn streams_share_ten_moments_per_interval_for_their_progress_notifications() {
 fn only_watchers_that_requested_progress_notifications_get_them() {
     let (_store, member) = new_member();
     let mut thread = thread(&member, Duration::ZERO);
-    let (curious, quiet) = (watch(&member, true), watch(&member, false));
+    let curious = watch(&member, true);
+    let quiet = watch(&member, false);
     let told = |stream| responses(stream).iter().filter(|response| !response.created).count();
     for _ in 0..3 {
         settle(&mut thread);
@@ -356,7 +359,8 @@ fn only_watchers_that_requested_progress_notifications_get_them() {
 
 /// Applies one request of root.
 fn apply(member: &mut Member, command: api::internal::request::Command) {
-    let (username, auth_revision) = ("root".into(), member.state.users.rules().revision());
+    let username = "root".into();
+    let auth_revision = member.state.users.rules().revision();
     let request =
         api::internal::Request { command: Some(command), username, auth_revision, ..Default::default() };
     member.apply(

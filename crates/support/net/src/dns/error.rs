@@ -41,7 +41,8 @@ pub type Result<T> = std::result::Result<T, Error>;
 
 impl Error {
     pub(crate) fn of(error: &NetError, name: &str, servers: &str) -> Self {
-        let (name, servers) = (name.trim_end_matches('.').to_owned(), servers.to_owned());
+        let name = name.trim_end_matches('.').to_owned();
+        let servers = servers.to_owned();
         match error {
             _ if error.is_no_records_found() => Self::NotFound { name },
             NetError::Dns(DnsError::ResponseCode(code)) => {

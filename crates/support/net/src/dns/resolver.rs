@@ -73,7 +73,8 @@ impl Resolver {
 
     fn configured(resolv_conf: &[u8], hosts: &[u8]) -> Result<Self> {
         // Comments may be in other encodings than UTF-8.
-        let (resolv_conf, hosts) = (String::from_utf8_lossy(resolv_conf), String::from_utf8_lossy(hosts));
+        let resolv_conf = String::from_utf8_lossy(resolv_conf);
+        let hosts = String::from_utf8_lossy(hosts);
         let (config, options) = system_config(&resolv_conf)?;
         Self::build(config, options, &hosts)
     }
@@ -243,8 +244,8 @@ mod tests {
     #[cfg(not(target_vendor = "apple"))]
     #[tokio::test]
     async fn files_may_contain_comments_that_are_not_utf8() {
-        let (resolv_conf, hosts) =
-            (b"# B\xfcro\nnameserver 127.0.0.1\n", b"# B\xfcro\n10.0.0.9 node9 # B\xfcro\n");
+        let resolv_conf = b"# B\xfcro\nnameserver 127.0.0.1\n";
+        let hosts = b"# B\xfcro\n10.0.0.9 node9 # B\xfcro\n";
         let resolver = Resolver::configured(resolv_conf, hosts).unwrap();
         assert_eq!(resolver.servers, "127.0.0.1:53");
         assert_eq!(resolver.addresses("node9").await.unwrap(), [IpAddr::from([10, 0, 0, 9])]);

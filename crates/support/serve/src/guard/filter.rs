@@ -120,7 +120,8 @@ impl Filter {
     /// Moves the bytes to pass on to the front. Returns how many bytes were read, and how many of them
     /// remain.
     fn filter(&mut self, bytes: &mut [u8]) -> (usize, usize) {
-        let (mut read, mut kept) = (0, 0);
+        let mut read = 0;
+        let mut kept = 0;
         // The start of the last frame, if the frame is complete in `bytes`.
         let mut last = None;
         while read < bytes.len() {
@@ -259,7 +260,8 @@ impl<'a> HeaderBlock<'a> {
     /// Returns `None` if the header block is incomplete.
     fn read(bytes: &'a [u8]) -> Result<Option<Self>, Malformed> {
         let Some((first, payload)) = Self::frame(bytes)? else { return Ok(None) };
-        let (mut payload, mut length) = (payload, FRAME_HEAD + first.length);
+        let mut payload = payload;
+        let mut length = FRAME_HEAD + first.length;
         if first.flags & PADDED != 0 {
             let (padding, rest) = payload.split_first().ok_or(Malformed)?;
             let fields = rest.len().checked_sub(usize::from(*padding)).ok_or(Malformed)?;
@@ -267,7 +269,8 @@ impl<'a> HeaderBlock<'a> {
         }
         let priority = if first.flags & PRIORITY == 0 { 0 } else { 5 };
         let (priority, payload) = payload.split_at_checked(priority).ok_or(Malformed)?;
-        let (mut block, mut is_whole) = (Cow::Borrowed(payload), first.flags & END_HEADERS != 0);
+        let mut block = Cow::Borrowed(payload);
+        let mut is_whole = first.flags & END_HEADERS != 0;
         let mut frames = 0;
         while !is_whole {
             let Some((more, payload)) = Self::frame(&bytes[length..])? else { return Ok(None) };
@@ -297,8 +300,9 @@ impl<'a> HeaderBlock<'a> {
     /// Returns frames with the given fields instead.
     fn with(&self, mut block: &[u8]) -> Vec<u8> {
         let mut frames = Vec::with_capacity(FRAME_HEAD + self.priority.len() + block.len());
-        let (mut kind, mut flags, mut priority) =
-            (HEADERS, self.first.flags & !(PADDED | END_HEADERS), self.priority);
+        let mut kind = HEADERS;
+        let mut flags = self.first.flags & !(PADDED | END_HEADERS);
+        let mut priority = self.priority;
         loop {
             let (part, rest) = block.split_at(block.len().min(PAYLOAD_MAX - priority.len()));
             if rest.is_empty() {
@@ -311,7 +315,10 @@ impl<'a> HeaderBlock<'a> {
             if rest.is_empty() {
                 return frames;
             }
-            (kind, flags, priority, block) = (CONTINUATION, 0, &[], rest);
+            kind = CONTINUATION;
+            flags = 0;
+            priority = &[];
+            block = rest;
         }
     }
 }
@@ -336,7 +343,8 @@ impl Fields {
             };
             let (index, texts) = integer(block, bits)?;
             let mut rest = texts;
-            let (is_size, is_literal) = (kind == 0x20, kind < 0x80 && kind != 0x20);
+            let is_size = kind == 0x20;
+            let is_literal = kind < 0x80 && kind != 0x20;
             let mut is_authority = !is_size && self.is_authority(index);
             if is_literal {
                 if index == 0 {
@@ -427,7 +435,8 @@ pub fn fuzz(bytes: &[u8]) {
 /// Filters data that arrives in pieces of this size.
 #[cfg(any(test, feature = "fuzzing"))]
 fn filter(sent: &[u8], piece: usize) -> Vec<u8> {
-    let (mut filter, mut filtered) = (Filter::new(true), Vec::new());
+    let mut filter = Filter::new(true);
+    let mut filtered = Vec::new();
     for piece in sent.to_vec().chunks_mut(piece) {
         let kept = filter.receive(piece);
         filtered.extend_from_slice(&piece[..kept]);
@@ -483,7 +492,8 @@ mod tests {
     fn indexes_of_other_fields_are_adjusted() {
         let first = b"\x40\x01a\x011\x41\x02,,\x40\x01b\x012";
         // Index 62 is `b`, 63 the authority and 64 `a`. A later authority may refer to the name at 63.
-        let (second, third) = (b"\xbe\xbf\xc0\x7f\x00\x01;", b"\xbe\xbf\xc0\xc1\x0f\x32\x013");
+        let second = b"\xbe\xbf\xc0\x7f\x00\x01;";
+        let third = b"\xbe\xbf\xc0\xc1\x0f\x32\x013";
         let left = blocks(&[first, second, third]);
         assert_eq!(left[1..], [&b"\xbe\xbf"[..], b"\xbe\xbf\x0f\x30\x013"]);
     }

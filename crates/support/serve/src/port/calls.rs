@@ -107,7 +107,8 @@ mod tests {
 
     #[test]
     fn a_call_that_wakes_its_connection_does_not_reach_the_scheduler() {
-        let (mut calls, woken) = (Calls::new(Arc::default()), Arc::new(Woken(false.into())));
+        let mut calls = Calls::new(Arc::default());
+        let woken = Arc::new(Woken(false.into()));
         let (respond, response) = tokio::sync::oneshot::channel();
         let connection = pin!(async {
             hyper::rt::Executor::execute(&Accept, async { respond.send(()).unwrap() });

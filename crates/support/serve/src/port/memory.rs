@@ -195,7 +195,8 @@ impl Reservation {
     /// So the connection stays open, and has room for its responses.
     #[must_use]
     pub fn try_grow(&mut self, bytes: usize) -> bool {
-        let (held, bytes) = (&self.held, bytes.cast_signed());
+        let held = &self.held;
+        let bytes = bytes.cast_signed();
         let own = held.bytes.load(Ordering::Relaxed);
         let steps = (own + bytes) / STEP_BYTES;
         let more = steps - own / STEP_BYTES;
@@ -307,11 +308,9 @@ mod tests {
     fn connections_may_hold_as_much_as_is_left_for_others() {
         let total = MemoryLimit::of_steps(10);
         let step = STEP_BYTES.cast_unsigned();
-        let ((one, _), (other, _), (small, _)) = (
-            ConnectionMemory::new(total.clone()),
-            ConnectionMemory::new(total.clone()),
-            ConnectionMemory::new(total.clone()),
-        );
+        let (one, _) = ConnectionMemory::new(total.clone());
+        let (other, _) = ConnectionMemory::new(total.clone());
+        let (small, _) = ConnectionMemory::new(total.clone());
         let half = Reservation::new(&one, 5 * step);
         let fifth = Reservation::new(&other, 2 * step);
         assert!(!one.has_ended() && !other.has_ended());
@@ -329,7 +328,8 @@ mod tests {
     async fn only_many_unread_responses_close_a_connection_whatever_their_size() {
         for mib in [64, 200, 300, 1024] {
             let (memory, _end) = ConnectionMemory::new(MemoryLimit::default());
-            let (response, mut unread) = (Bytes::from(vec![0; mib << 20]), Vec::new());
+            let response = Bytes::from(vec![0; mib << 20]);
+            let mut unread = Vec::new();
             while !memory.has_ended() {
                 let mut body = CountedBody::new(Full::new(response.clone()), Reservation::new(&memory, 0));
                 unread.push(body.frame().await);

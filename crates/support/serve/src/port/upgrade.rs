@@ -95,9 +95,11 @@ mod tests {
         const DAY: Duration = Duration::from_secs(24 * 60 * 60);
         for stops in [false, true] {
             let (memory, end) = ConnectionMemory::new(MemoryLimit::of_steps(16));
-            let ((_running, stopping), port) = (watch::channel(false), Arc::new(Port::new(1)));
+            let (_running, stopping) = watch::channel(false);
+            let port = Arc::new(Port::new(1));
             let served = ServedConnection { port, answer, stopping, memory: Arc::clone(&memory) };
-            let ((mut client, server), mut open) = (tokio::io::duplex(1024), Connections::new(1, false));
+            let (mut client, server) = tokio::io::duplex(1024);
+            let mut open = Connections::new(1, false);
             open.add(memory, end, served.serve(Wire::Plain, server, None));
             client
                 .write_all(b"GET / HTTP/1.1\r\nConnection: upgrade\r\nUpgrade: other\r\n\r\n")

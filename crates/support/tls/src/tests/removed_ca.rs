@@ -64,7 +64,8 @@ impl Link {
 async fn the_last_step_of_a_rotation_ends_the_connections_of_the_old_ca() {
     for side in SIDES {
         let mut link = Link::open(side).await;
-        let (old, new) = (link.ours.issuer.pem(), Authority::new().issuer.pem());
+        let old = link.ours.issuer.pem();
+        let new = Authority::new().issuer.pem();
         let both = format!("{new}{old}");
         assert!(link.survives(&both, 600).await, "an added CA");
         assert!(link.survives(&new, 3).await, "a file that is being written");
@@ -82,7 +83,8 @@ async fn the_last_step_of_a_rotation_ends_the_connections_of_the_old_ca() {
 async fn a_replaced_ca_ends_its_connections_once_all_hosts_can_have_their_new_files() {
     for side in SIDES {
         let mut link = Link::open(side).await;
-        let (old, new) = (link.ours.issuer.pem(), Authority::new().issuer.pem());
+        let old = link.ours.issuer.pem();
+        let new = Authority::new().issuer.pem();
         assert!(link.survives(&new, 200).await);
         assert!(link.survives(&old, 600).await, "a mistake that was undone");
         assert!(link.survives(&new, 200).await);
@@ -103,7 +105,9 @@ async fn a_ca_that_is_renewed_with_its_key_keeps_its_connections() {
 
 #[test]
 fn an_expired_or_cross_signed_chain_stays_trusted_while_it_leads_to_a_ca() {
-    let (old, new, key) = (authority(ca), authority(ca), KeyPair::generate().unwrap().serialize_pem());
+    let old = authority(ca);
+    let new = authority(ca);
+    let key = KeyPair::generate().unwrap().serialize_pem();
     let [by_old, by_new] = [&old, &new]
         .map(|root| Party::signed_by(params("between", ca), KeyPair::from_pem(&key).unwrap(), root).unwrap());
     let expired = issued(&by_old, "client", |params| params.not_after = date_time_ymd(2001, 1, 1));

@@ -75,7 +75,8 @@ fn its_authority() -> Party {
 #[tokio::test]
 async fn a_client_may_use_a_certificate_without_extensions() {
     let ours = Authority::new();
-    let (ca, files) = (ours.path("old.ca"), Files { cert: ours.path("old.pem"), key: ours.path("old.key") });
+    let ca = ours.path("old.ca");
+    let files = Files { cert: ours.path("old.pem"), key: ours.path("old.key") };
     fs::write(&ca, its_authority().pem()).unwrap();
     fs::write(&files.cert, VERSION_1).unwrap();
     fs::write(&files.key, RSA_PKCS8).unwrap();
@@ -100,7 +101,8 @@ async fn a_client_may_use_a_certificate_without_extensions() {
 
 #[test]
 fn a_certificate_without_extensions_must_be_signed_by_a_trusted_ca() {
-    let (trusted, client) = (its_authority().pem(), version1());
+    let trusted = its_authority().pem();
+    let client = version1();
     assert_eq!(verify(&trusted, &client, &[]), Ok(()));
     assert_eq!(verify(VERSION_1, &client, &[]), Ok(()), "the certificate itself is trusted");
     assert_eq!(verify(&authority(ca).pem(), &client, &[]), Err(UNKNOWN.to_owned()));
@@ -196,7 +198,8 @@ fn a_chain_longer_than_the_ca_allows_is_refused() {
 fn verify_chain(edit: impl Fn(usize, &mut CertificateParams)) -> Result<(), String> {
     let mut all = [params("root", ca), params("issuer", ca), params("client", |_| {})];
     all.iter_mut().enumerate().for_each(|(level, params)| edit(level, params));
-    let ([root, issuer, client], key) = (all, || KeyPair::generate().unwrap());
+    let [root, issuer, client] = all;
+    let key = || KeyPair::generate().unwrap();
     let root = Party::self_signed(root, key()).unwrap();
     let issuer = Party::signed_by(issuer, key(), &root).unwrap();
     let client = Party::signed_by(client, key(), &issuer).unwrap();
@@ -253,7 +256,8 @@ fn the_usage_any_and_critical_policies_are_accepted_and_a_refusal_names_its_caus
 /// Regression: every URI below a constraint on URIs was refused.
 #[test]
 fn each_issuer_constrains_the_uris_below_it() {
-    let (permitted, excluded) = (0xa0, 0xa1);
+    let permitted = 0xa0;
+    let excluded = 0xa1;
     let long = [150, 300].map(|length| format!("s://a.test/{}", "x".repeat(length)));
     let no_hosts = [
         "urn:a.test",

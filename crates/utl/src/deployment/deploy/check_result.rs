@@ -80,8 +80,12 @@ impl CheckResult {
         known: Vec<Problem>,
         mut ask: impl FnMut(usize) -> Result<Result<CheckReport, String>>,
     ) -> Result<Self> {
-        let (mut problems, mut repeated, mut seen) = (known.clone(), Vec::new(), known);
-        let (mut unchecked, mut has_report, mut error) = (expected.to_vec(), false, None);
+        let mut problems = known.clone();
+        let mut repeated = Vec::new();
+        let mut seen = known;
+        let mut unchecked = expected.to_vec();
+        let mut has_report = false;
+        let mut error = None;
         let mut slowness = Some(SLOW.to_owned());
         for attempt in 0..ATTEMPTS {
             let report = match ask(attempt)? {
@@ -105,7 +109,8 @@ impl CheckResult {
             });
             seen.extend(report.problems.iter().cloned());
             problems.extend(report.problems);
-            (has_report, slowness) = (true, slowness.filter(|_| report.is_slow));
+            has_report = true;
+            slowness = slowness.filter(|_| report.is_slow);
         }
         let late = (!unchecked.is_empty()).then(|| format!("no report covers {}", unchecked.join(", ")));
         Ok(Self { problems, gap: if has_report { late.or(slowness) } else { error } })
@@ -127,7 +132,8 @@ mod tests {
             if !text.contains(name) {
                 let errors = Vec::from_iter((name == "a" && text.contains('!')).then(|| "no key".to_owned()));
                 member.presence = Presence::Responds;
-                (member.facts.certificates, member.facts.reload_errors) = (Some(Vec::new()), Some(errors));
+                member.facts.certificates = Some(Vec::new());
+                member.facts.reload_errors = Some(errors);
             }
             cluster.members.push(member);
         }

@@ -9,7 +9,9 @@ use crate::deployment::hosts::{Census, DATA_DIR, ETC, MEMBER, REQUEST, shell_wor
 const FORCE: &str = "ETCD_FORCE_NEW_CLUSTER";
 
 pub(super) fn check(plan: &HostPlan<'_>, census: &Census, directory: &str) -> Result {
-    let (host, installed, wanted) = (plan.host, &plan.member.installed, &plan.member.target.variables);
+    let host = plan.host;
+    let installed = &plan.member.installed;
+    let wanted = &plan.member.target.variables;
     if wanted.get(FORCE).is_some_and(|value| go::parse_bool(value) == Ok(true)) {
         return Err(host.failure(&format!(
             "{FORCE} would split the cluster at the next start. Remove it; recovery.md shows its use"

@@ -49,7 +49,8 @@ pub(super) fn has_request(member: &MemberDirectory) -> bool {
 pub(super) fn report_all(plans: &[HostPlan<'_>]) {
     let mut groups: Vec<(String, Vec<String>)> = Vec::new();
     for plan in plans {
-        let (heading, lines) = (format!("{} ({})", plan.host.name(), plan.host.member.address), plan.lines());
+        let heading = format!("{} ({})", plan.host.name(), plan.host.member.address);
+        let lines = plan.lines();
         match groups.iter_mut().find(|(_, known)| !lines.is_empty() && *known == lines) {
             Some((headings, _)) => *headings += &format!(", {heading}"),
             None => groups.push((heading, lines)),
@@ -85,14 +86,16 @@ impl<'a> HostPlan<'a> {
         host.upload_directory("member", &files)?;
         let checked = install(host, "", &format!("--check {}", shell_word(cluster_ids)))?;
         let is_first = checked.lines().any(|line| line == "first");
-        let (files, edited_files) = (listed(&checked, "file"), listed(&checked, "edited"));
+        let files = listed(&checked, "file");
+        let edited_files = listed(&checked, "edited");
         let history = host.read(&format!("{ETC}/{VERSIONS_FILE}"))?;
         let is_stale =
             !is_first && !files.is_empty() && !versions::includes(&host.member.text(VERSIONS_FILE), &history);
         let plan = |service| ServicePlan::survey(host, service, &files, package.is_some(), is_first);
-        let (member, backup) =
-            (plan(MEMBER)?, host.member.files.contains_key(BACKUP.file).then(|| plan(BACKUP)));
-        let (backup, remarks) = (backup.transpose()?, remarks(host, &checked, &member)?);
+        let member = plan(MEMBER)?;
+        let backup = host.member.files.contains_key(BACKUP.file).then(|| plan(BACKUP));
+        let backup = backup.transpose()?;
+        let remarks = remarks(host, &checked, &member)?;
         Ok(Self { host, index, is_first, files, edited_files, remarks, package, is_stale, member, backup })
     }
 
@@ -107,7 +110,9 @@ impl<'a> HostPlan<'a> {
             lines.push(format!("copy {}", self.files.join(", ")));
         }
         for plan in [&self.member].into_iter().chain(&self.backup) {
-            let (old, new, noun) = (&plan.installed, &plan.target.variables, plan.target.service.noun);
+            let old = &plan.installed;
+            let new = &plan.target.variables;
+            let noun = plan.target.service.noun;
             lines.extend(differing(old, new).filter(|_| !self.is_first).map(|name| change(name, old, new)));
             if !plan.is_started {
                 lines.push(format!("start {noun}"));
@@ -129,7 +134,8 @@ impl<'a> HostPlan<'a> {
 
     /// Changes the host, and starts or restarts its member without waiting for it.
     pub(super) fn apply(&self) -> Result {
-        let (host, name) = (self.host, self.host.name());
+        let host = self.host;
+        let name = self.host.name();
         let install_package = |is_upgrade: bool| {
             let Some(package) = self.package.as_ref().filter(|change| change.from.is_some() == is_upgrade)
             else {
@@ -162,7 +168,8 @@ impl ServicePlan {
         has_package: bool,
         is_first: bool,
     ) -> Result<Self> {
-        let (process, installed) = (service.process(host)?, service.settings(host)?);
+        let process = service.process(host)?;
+        let installed = service.settings(host)?;
         let variables = match files.iter().any(|file| file == service.file) {
             true => env_file::values(&host.read(&format!("member/.new/{}", service.file))?),
             false => installed.clone(),
@@ -192,7 +199,8 @@ impl ServicePlan {
 
     /// Starts the service, or restarts it unless a package has just done so.
     pub(super) fn renew_process(&self, host: &ClusterHost) -> Result {
-        let (service, process) = (self.target.service, self.target.service.process(host)?);
+        let service = self.target.service;
+        let process = self.target.service.process(host)?;
         if process.is_started() && self.target.differences(&process).is_empty() {
             return Ok(());
         }
@@ -215,7 +223,8 @@ fn remarks(host: &ClusterHost, checked: &str, member: &ServicePlan) -> Result<Ve
         if [MEMBER.file, BACKUP.file].contains(&&*file) {
             let [found, wanted] =
                 [format!("{ETC}/{file}"), format!("member/.new/{file}")].map(|path| host.read(&path));
-            let (found, wanted) = (env_file::values(&found?), env_file::values(&wanted?));
+            let found = env_file::values(&found?);
+            let wanted = env_file::values(&wanted?);
             line.extend(
                 differing(&found, &wanted)
                     .enumerate()

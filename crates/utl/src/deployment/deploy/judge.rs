@@ -57,7 +57,8 @@ impl<'a> Judge<'a> {
                 go::printable(gap.as_bytes())
             ));
         }
-        (self.current, self.gap) = (problems, gap);
+        self.current = problems;
+        self.gap = gap;
         Ok(())
     }
 

@@ -140,7 +140,8 @@ mod tests {
                 presence: Presence::Responds,
                 ..SurveyedMember::default()
             };
-            (member.facts.now, member.facts.certificates) = (100 * DAY, Some(Vec::new()));
+            member.facts.now = 100 * DAY;
+            member.facts.certificates = Some(Vec::new());
             cluster.members.push(member);
         }
         edit(&mut cluster.members);
@@ -157,7 +158,8 @@ mod tests {
     }
 
     fn certificate(first_day: i64, last_day: i64) -> Option<Vec<Certificate>> {
-        let (source, subject) = ("--peer-cert-file".to_owned(), "a".to_owned());
+        let source = "--peer-cert-file".to_owned();
+        let subject = "a".to_owned();
         Some(vec![Certificate {
             source,
             subject,
@@ -189,10 +191,11 @@ mod tests {
             [ProblemKind::Full(LIMITS[0].1)]
         );
         let harmless = kinds(&|a| {
-            (a.facts.certificates, a.facts.rejections) =
-                (certificate(0, 101), Some((50.0, "expired".to_owned())));
-            (a.facts.quota, a.facts.elections, a.lag) =
-                (Some(Share { used: 9.0, limit: 10.0 }), Some(9.0), Some(9.0));
+            a.facts.certificates = certificate(0, 101);
+            a.facts.rejections = Some((50.0, "expired".to_owned()));
+            a.facts.quota = Some(Share { used: 9.0, limit: 10.0 });
+            a.facts.elections = Some(9.0);
+            a.lag = Some(9.0);
         });
         assert_eq!(harmless, []);
     }

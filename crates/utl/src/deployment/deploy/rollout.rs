@@ -55,7 +55,8 @@ impl Rollout<'_> {
         census: &Census,
         returning: usize,
     ) -> Result<Result<(), String>> {
-        let (member, name) = (&census.members[plan.index], plan.host.name());
+        let member = &census.members[plan.index];
+        let name = plan.host.name();
         if !plan.member.restarts() || !member.process.is_ready() {
             return Ok(Ok(()));
         }

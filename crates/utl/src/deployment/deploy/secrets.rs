@@ -83,7 +83,8 @@ pub(super) fn check_password(plans: &[HostPlan<'_>], census: &Census, directory:
 pub(super) fn check_backup_keys(plans: &[HostPlan<'_>], parsed: &Parsed, directory: &str) -> Result {
     let mut checked = Vec::new();
     for plan in plans.iter().filter(|plan| !plan.is_first && plan.files.iter().any(|file| file == KEY_FILE)) {
-        let (host, name) = (plan.host, plan.host.name());
+        let host = plan.host;
+        let name = plan.host.name();
         let kept = Keys::parse(host.member.text(KEY_FILE).as_bytes())
             .map_err(|error| Failure::error(format!("{directory}/{name}/{KEY_FILE}: {error}")))?
             .ids();
@@ -105,7 +106,8 @@ pub(super) fn check_backup_keys(plans: &[HostPlan<'_>], parsed: &Parsed, directo
 
 /// Verifies the backup that the host has used so far, with the directory's keys. The inner error says what has failed.
 fn verify(plan: &HostPlan<'_>) -> Result<Result<(), String>> {
-    let (host, settings) = (plan.host, &plan.member.installed);
+    let host = plan.host;
+    let settings = &plan.member.installed;
     let Some(location) = settings.get(backup_location::READ) else { return Ok(Ok(())) };
     match saved_ends(host, settings, location)? {
         Ok(ends) if !ends.is_empty() => {}

@@ -26,7 +26,8 @@ pub(crate) struct SavedPoint {
 impl SavedPoint {
     /// `cluster` returns the cluster of a chain.
     pub(crate) fn parse(json: &Value, cluster: impl FnOnce(&str) -> Option<u64>) -> Option<Self> {
-        let (chain, time) = (json["chain"].as_str()?, times::parse(json["time"].as_str()?, 0).ok()?);
+        let chain = json["chain"].as_str()?;
+        let time = times::parse(json["time"].as_str()?, 0).ok()?;
         Some(Self {
             cluster: cluster(chain)?,
             chain: chain.to_owned(),
@@ -59,7 +60,8 @@ pub(crate) fn scratch_directory(settings: &BTreeMap<String, String>) -> String {
 pub(crate) fn expect_one_location(hosts: &[&ClusterHost], directory: &str) -> Result {
     let mut found = Vec::new();
     for host in hosts {
-        let (mut member, mut backup) = (MEMBER.settings(host)?, BTreeMap::new());
+        let mut member = MEMBER.settings(host)?;
+        let mut backup = BTreeMap::new();
         if host.member.files.contains_key(BACKUP.file) {
             backup = BACKUP.settings(host)?;
             backup.extend(BACKUP.process(host)?.environment.remove_entry(WRITTEN));

@@ -198,7 +198,8 @@ pub(crate) fn is_member_empty(host: &ClusterHost) -> Result<bool> {
 /// The cluster ids in the data of the hosts that are set up for this cluster, as words. The members need not run.
 pub(crate) fn cluster_ids(hosts: &[ClusterHost]) -> Result<String> {
     let identity = |host: &ClusterHost| {
-        let (found, wanted) = (MEMBER.settings(host)?, env_file::values(&host.member.text(MEMBER.file)));
+        let found = MEMBER.settings(host)?;
+        let wanted = env_file::values(&host.member.text(MEMBER.file));
         match found.get(DATA_DIR).filter(|_| found.get(TOKEN) == wanted.get(TOKEN)) {
             Some(directory) => {
                 Ok(host.try_run(&format!("cat {}/member/IDENTITY", shell_word(directory)))?.stdout)
@@ -219,10 +220,12 @@ fn voters(
     members: &[MemberState],
 ) -> Result<Option<(Vec<String>, BTreeSet<u64>)>> {
     let Ok(list) = query(host, client_url(&witness.process), "member list")? else { return Ok(None) };
-    let (mut voters, mut serving_voters) = (Vec::new(), BTreeSet::new());
+    let mut voters = Vec::new();
+    let mut serving_voters = BTreeSet::new();
     for voter in list["members"].as_array().into_iter().flatten().filter(|member| member["isLearner"] != true)
     {
-        let (id, name) = (voter["ID"].as_u64().unwrap_or(0), voter["name"].as_str().unwrap_or_default());
+        let id = voter["ID"].as_u64().unwrap_or(0);
+        let name = voter["name"].as_str().unwrap_or_default();
         let is_reached = hosts.iter().any(|host| host.name() == name && host.is_reached());
         let is_serving = match (is_reached, voter["clientURLs"][0].as_str()) {
             (false, Some(url)) => {
@@ -247,7 +250,8 @@ fn status(host: &ClusterHost, url: &str) -> Result<Result<MemberStatus, String>>
     };
     // `endpoint health` would fail for NOSPACE, which a deploy of a larger quota cures.
     let read = query(host, url, "get health --keys-only")?;
-    let (header, id) = (&found["header"], found["header"]["member_id"].as_u64().unwrap_or(0));
+    let header = &found["header"];
+    let id = found["header"]["member_id"].as_u64().unwrap_or(0);
     let errors = found["errors"].as_array().into_iter().flatten().filter_map(Value::as_str);
     Ok(Ok(MemberStatus {
         cluster: header["cluster_id"].as_u64().unwrap_or(0),

@@ -83,7 +83,8 @@ impl Connection {
             LOCAL => ssh.process_group(0),
             _ => ssh.args(SSH_OPTIONS).args([address, "sh"]),
         };
-        let ((input, stdin), (output, stdout)) = (UnixStream::pair()?, UnixStream::pair()?);
+        let (input, stdin) = UnixStream::pair()?;
+        let (output, stdout) = UnixStream::pair()?;
         output.set_read_timeout(Some(SILENCE))?;
         ssh.stdin(OwnedFd::from(stdin)).stdout(OwnedFd::from(stdout)).stderr(Stdio::piped());
         Ok(Self {
@@ -99,7 +100,8 @@ impl Connection {
         let shell = format!("sh -c 'echo; echo {ROOT}; exec sh'");
         let sudo = format!("sudo -S -p '\n{PASSWORD}\n'");
         self.send(format!("[ \"$(id -u)\" != 0 ] || exec {shell}; exec {sudo} {shell} 2>&1\n").as_bytes())?;
-        let (mut known, mut tried) = (password.clone(), None);
+        let mut known = password.clone();
+        let mut tried = None;
         while self.read_until(&[ROOT, PASSWORD])? == PASSWORD {
             let word = match known.take() {
                 Some(known) => known,
@@ -129,7 +131,8 @@ impl Connection {
         stdin: &[u8],
         limit: Option<Duration>,
     ) -> Result<Response<Vec<u8>>, String> {
-        let (mut output, mut header) = (self.output.lock(), String::new());
+        let mut output = self.output.lock();
+        let mut header = String::new();
         let failed = |error| self.failed(&error, limit);
         self.input_control
             .set_write_timeout(limit)
@@ -146,7 +149,8 @@ impl Connection {
             let count = output.by_ref().take(size).read_to_end(&mut bytes).map_err(failed)?;
             if count as u64 == size { Ok(bytes) } else { Err(self.lost()) }
         };
-        let (stdout, stderr) = (read(stdout)?, read(stderr)?);
+        let stdout = read(stdout)?;
+        let stderr = read(stderr)?;
         Ok(Response {
             is_success: status == 0,
             stdout,

@@ -47,7 +47,8 @@ impl Host {
 
     /// Ends the connection if a script hangs. A run waits for no long script on a host that it does not need.
     pub(super) fn limit_scripts(&mut self, is_needed: bool) {
-        (self.limit, self.long_limit) = (Some(SILENCE), Some(if is_needed { LONG_SCRIPT } else { SILENCE }));
+        self.limit = Some(SILENCE);
+        self.long_limit = Some(if is_needed { LONG_SCRIPT } else { SILENCE });
     }
 
     /// Checks the host's tools, and takes its lock.
@@ -57,7 +58,8 @@ impl Host {
                 command -v $tool >/dev/null || { echo \"the host lacks $tool\" >&2; exit 1; }
             done",
         )?;
-        let (start, mut is_announced) = (Instant::now(), false);
+        let start = Instant::now();
+        let mut is_announced = false;
         while !self.try_run("flock -w 1 9")?.is_success {
             let holder = self.run("cat $state/holder 2>/dev/null || true")?;
             let text = format!("another run of etcd-rs-utl has locked the host ({})", holder.trim());
@@ -142,7 +144,8 @@ impl Host {
 
     /// The lines of a script that replace a file in [`ETC`] durably, or create a private one.
     pub(crate) fn replacement(file: &str, text: &str) -> String {
-        let (path, text) = (shell_word(&format!("{ETC}/{file}")), shell_word(text));
+        let path = shell_word(&format!("{ETC}/{file}"));
+        let text = shell_word(text);
         format!(
             "[ ! -e {path} ] || cp -p {path} {path}.part
             printf %s {text} >{path}.part
@@ -154,8 +157,10 @@ impl Host {
 
     /// Writes a file in the connection's private directory.
     pub(crate) fn upload(&self, path: &str, bytes: &[u8]) -> Result {
-        let (mut progress, parts) = (Progress::logged("uploading"), bytes.chunks(PART_BYTES));
-        let (path, count) = (shell_word(path), parts.len() as u64);
+        let mut progress = Progress::logged("uploading");
+        let parts = bytes.chunks(PART_BYTES);
+        let path = shell_word(path);
+        let count = parts.len() as u64;
         for (done, part) in (0..).zip(parts.chain(bytes.is_empty().then_some(bytes))) {
             let redirection = if done == 0 { ">" } else { ">>" };
             self.exchange(&format!("cat {redirection}{path}"), part)?;

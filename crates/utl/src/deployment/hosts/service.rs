@@ -116,7 +116,8 @@ impl Service {
 
     /// The last line that a process has logged.
     pub(super) fn last_line(self, host: &Host, process: &Process) -> Result<String> {
-        let (unit, pid) = (self.unit, process.pid);
+        let unit = self.unit;
+        let pid = process.pid;
         let log =
             host.try_run(&format!("journalctl --unit={unit} _PID={pid} --lines=1 --output=cat --no-pager"))?;
         Ok(log.stdout.lines().last().unwrap_or_default().to_owned())
@@ -124,7 +125,8 @@ impl Service {
 
     /// The variables that the running member has not recognized. Only its own release knows which ones exist.
     pub(crate) fn unknown_variables(self, host: &Host) -> Result<Vec<String>> {
-        let (unit, pid) = (self.unit, self.process(host)?.pid);
+        let unit = self.unit;
+        let pid = self.process(host)?.pid;
         let found = host.try_run(&format!(
             "journalctl --unit={unit} _PID={pid} --boot --output=cat --no-pager | head -n 300 |
                 grep 'unrecognized environment variable' | grep -o 'ETCD_[A-Za-z0-9_]*'"

@@ -40,7 +40,8 @@ impl Waits<'_> {
         what: &str,
         mut attempt: impl FnMut() -> Result<Result<T, String>>,
     ) -> Result<Result<T, String>> {
-        let (start, mut progress) = (Instant::now(), Progress::logged("waiting"));
+        let start = Instant::now();
+        let mut progress = Progress::logged("waiting");
         let result = loop {
             let tried = Instant::now();
             match attempt() {
@@ -56,7 +57,8 @@ impl Waits<'_> {
     }
 
     fn timed_out(self, service: Service, host: &ClusterHost, what: &str, reason: &str) -> Failure {
-        let (noun, limit) = (service.noun, ctl::go::Duration::from(self.limit));
+        let noun = service.noun;
+        let limit = ctl::go::Duration::from(self.limit);
         service.failure(host, &format!("{noun} {what} after {limit}, which --wait can extend: {reason}"))
     }
 
@@ -95,7 +97,9 @@ impl Waits<'_> {
         if census.has_quorum() || census.looks_ready() {
             return Ok(self.timed_out(MEMBER, host, "does not serve", reason));
         }
-        let (mut states, mut empty, mut kept) = (Vec::new(), Vec::new(), Vec::new());
+        let mut states = Vec::new();
+        let mut empty = Vec::new();
+        let mut kept = Vec::new();
         for (host, member) in hosts.iter().zip(&census.members) {
             let mut state = member.serving().err().unwrap_or_default();
             match host.attempt(is_member_empty)? {
@@ -108,7 +112,8 @@ impl Waits<'_> {
             }
             states.push(format!("\n  {}: {state}", host.name()));
         }
-        let (limit, states) = (ctl::go::Duration::from(self.limit), states.concat());
+        let limit = ctl::go::Duration::from(self.limit);
+        let states = states.concat();
         let mut text = format!("the cluster has no quorum after {limit}, which --wait can extend:{states}");
         if !empty.is_empty() && !kept.is_empty() {
             text += &format!(
@@ -200,7 +205,8 @@ impl Waits<'_> {
 
     /// Waits until the backup on this host follows the cluster, by the rule of `check cluster`.
     pub(crate) fn backup(self, host: &ClusterHost, status: &MemberStatus) -> Result {
-        let (settings, start) = (BACKUP.settings(host)?, Instant::now());
+        let settings = BACKUP.settings(host)?;
+        let start = Instant::now();
         let followed = self.poll("the backup", || {
             let process = BACKUP.process(host)?;
             if process.is_down() {
@@ -214,7 +220,8 @@ impl Waits<'_> {
                 Ok(ends) => ends,
                 Err(error) => return Ok(Err(error)),
             };
-            let (now, live) = (host.now()?, MemberState::of(host)?.status);
+            let now = host.now()?;
+            let live = MemberState::of(host)?.status;
             let ends = ends.iter().filter(|end| end.cluster == status.cluster);
             let facts = BackupFacts {
                 location,

@@ -59,8 +59,8 @@ impl CertificateAuthority {
                 params.key_identifier_method = KeyIdMethod::PreSpecified(id.0.to_vec());
             }
         }
-        let (subject, expiry) =
-            (decoded.subject().as_raw().to_vec(), decoded.validity().not_after.to_datetime());
+        let subject = decoded.subject().as_raw().to_vec();
+        let expiry = decoded.validity().not_after.to_datetime();
         Ok(Self { file, expiry, der: stored.der, subject, issuer: Issuer::new(params, key) })
     }
 
@@ -111,8 +111,10 @@ impl CertificateAuthority {
 }
 
 fn params(common_name: &str, lifetime: Duration) -> CertificateParams {
-    let (mut params, now) = (CertificateParams::default(), OffsetDateTime::now_utc());
-    (params.not_before, params.not_after) = (now - CLOCK_SKEW, now + lifetime);
+    let mut params = CertificateParams::default();
+    let now = OffsetDateTime::now_utc();
+    params.not_before = now - CLOCK_SKEW;
+    params.not_after = now + lifetime;
     params.distinguished_name = DistinguishedName::new();
     match common_name {
         "" => params.distinguished_name.push(DnType::OrganizationName, "etcd"),

@@ -39,7 +39,8 @@ pub(crate) fn expect_one(hosts: &[HostVariables<'_>], directory: &str) -> Result
         let Some(written) = writer.backup.get(WRITTEN).map(|location| plain(location)) else { continue };
         for reader in hosts {
             let Some(read) = reader.member.get(READ).map(|location| plain(location)) else { continue };
-            let (is_same_host, is_directory) = (reader.name == writer.name, written.starts_with('/'));
+            let is_same_host = reader.name == writer.name;
+            let is_directory = written.starts_with('/');
             let is_other_mount = !is_same_host && is_directory && read.starts_with('/');
             let cause = if read != written && !is_other_mount {
                 Some(format!("{WRITTEN} differs from {READ}"))

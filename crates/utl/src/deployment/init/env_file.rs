@@ -35,7 +35,9 @@ pub(super) struct MergedFile {
 /// All assignments in their order. A line may begin with `export`, which only a shell understands.
 /// A line ends with LF, CRLF or CR.
 pub(crate) fn assignments(text: &str) -> Vec<Assignment<'_>> {
-    let (mut found, mut start, mut previous) = (Vec::new(), 0, 0);
+    let mut found = Vec::new();
+    let mut start = 0;
+    let mut previous = 0;
     while let Some(line) = text[start..].split_inclusive(['\r', '\n']).next() {
         let name = line.split_once('=').map(|(before, _)| (before.len(), variable(before)));
         let Some((equals, Some(name))) = name else {
@@ -45,8 +47,10 @@ pub(crate) fn assignments(text: &str) -> Vec<Assignment<'_>> {
         let (value, length, has_comment) = read_value(&text[start + equals + 1..]);
         let span = start..start + equals + 1 + length;
         let line = text[..start].matches('\n').count() + 1;
-        let (introduction, text) = (&text[previous..start], text[span.clone()].trim());
-        (start, previous) = (span.end, span.end);
+        let introduction = &text[previous..start];
+        let text = text[span.clone()].trim();
+        start = span.end;
+        previous = span.end;
         found.push(Assignment { name, value, introduction, text, line, has_comment, span });
     }
     found
@@ -92,7 +96,8 @@ pub(super) fn check(text: &str) -> Result<(), String> {
 
 /// Replaces the assignments of a variable by one, or by none. A new variable is appended with its introduction.
 pub(crate) fn set(text: &str, name: &str, introduction: &str, assignment: Option<&str>) -> String {
-    let (mut result, mut rest) = (text.to_owned(), assignment.map(|line| format!("{line}\n")));
+    let mut result = text.to_owned();
+    let mut rest = assignment.map(|line| format!("{line}\n"));
     for earlier in assignments(text).into_iter().rev().filter(|assignment| assignment.name == name) {
         result.replace_range(earlier.span, &rest.take().unwrap_or_default());
     }
@@ -105,7 +110,9 @@ pub(crate) fn set(text: &str, name: &str, introduction: &str, assignment: Option
 
 /// Applies to `current` what has changed between the derived variables `old` and the derived text `new`.
 pub(super) fn merge(current: &str, old: &Checksums, new: &str) -> MergedFile {
-    let (found, wanted, written) = (checksums(current), checksums(new), assignments(new));
+    let found = checksums(current);
+    let wanted = checksums(new);
+    let written = assignments(new);
     let added = written.iter().map(|assignment| assignment.name);
     let removed = old.keys().map(String::as_str).filter(|name| !wanted.contains_key(*name));
     let mut merged = MergedFile { text: current.to_owned(), conflicts: Vec::new() };
@@ -138,9 +145,11 @@ fn variable(before: &str) -> Option<&str> {
 
 /// The value at the start of a text, its length there with the line end, and whether it has what looks like a comment.
 fn read_value(text: &str) -> (String, usize, bool) {
-    let (mut value, mut letters) = (String::new(), text.chars());
+    let mut value = String::new();
+    let mut letters = text.chars();
     // Quotes count only before the first unquoted letter. Blanks count only between unquoted letters.
-    let (mut quote, mut blanks) = (None, None::<String>);
+    let mut quote = None;
+    let mut blanks = None::<String>;
     let mut follows_gap = false;
     let mut has_comment = false;
     while let Some(letter) = letters.next() {

@@ -28,7 +28,9 @@ pub(crate) fn decode_arguments_and_files(bytes: &[u8]) {
         assert!(plan.members.keys().all(|name| plan.member_settings(name).is_some()));
     }
     drop(serde_json::from_slice::<super::derivation::Derivation>(bytes));
-    let (current, old, new) = (String::from_utf8_lossy(bytes), "A=1\nB=1\n", "A=2\nB=1\n# C\nC=1\n");
+    let current = String::from_utf8_lossy(bytes);
+    let old = "A=1\nB=1\n";
+    let new = "A=2\nB=1\n# C\nC=1\n";
     drop(check(&current));
     assert!(super::versions::includes(&current, &current));
     certificate::has_issuer(&current, &current);

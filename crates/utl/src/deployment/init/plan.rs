@@ -167,7 +167,8 @@ ETCD_BACKUP_KEY_FILE=/etc/etcd-rs/backup.key
 
     /// The generated part of `etcd-rs-backup.env`; `None` if the plan has no backup.
     pub(super) fn backup_settings(&self) -> Option<String> {
-        let (location, endpoints) = (self.backup.as_ref()?, self.endpoints());
+        let location = self.backup.as_ref()?;
+        let endpoints = self.endpoints();
         Some(format!(
             "\
 # The settings of the service etcd-rs-backup, which `etcd-rs-utl` derives from backup.env. One host runs it.

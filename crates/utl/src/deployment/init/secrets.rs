@@ -19,7 +19,8 @@ pub(super) fn protect(directories: impl Iterator<Item = PathBuf>) -> Vec<String>
             || path.ends_with("root-password")
     };
     let files = directories.flat_map(fs::read_dir).flatten().flatten().map(|entry| entry.path());
-    let (mut protected, mut exposed) = (BTreeSet::new(), BTreeMap::new());
+    let mut protected = BTreeSet::new();
+    let mut exposed = BTreeMap::new();
     for path in files.filter(|path| is_secret(path)) {
         // A link may lead to a file that others rely on.
         let mode = path

@@ -61,7 +61,8 @@ impl DirectoryUpdate {
 
     /// Gives all members a secret of root. `new` is used only if no directory has one.
     pub(super) fn share_secret(&mut self, file: &str, new: String) -> Result {
-        let (source, members) = (format!("{ROOT}/{file}"), Vec::from_iter(self.plan.members.keys().cloned()));
+        let source = format!("{ROOT}/{file}");
+        let members = Vec::from_iter(self.plan.members.keys().cloned());
         let existing = self.before.unedited_copy(&self.changes, &self.plan, file)?;
         self.changes.create(&source, existing.unwrap_or_else(|| new.into_bytes()), PRIVATE);
         // `backup new-key` adds a key to root's file. Before the first run, nothing else shows that a copy is older.
@@ -87,13 +88,14 @@ impl DirectoryUpdate {
 
     /// Gives all members root's credentials for the bucket.
     pub(super) fn share_credentials(&mut self, template: String) -> Result {
-        let (source, members) =
-            (format!("{ROOT}/{CREDENTIALS}"), Vec::from_iter(self.plan.members.keys().cloned()));
+        let source = format!("{ROOT}/{CREDENTIALS}");
+        let members = Vec::from_iter(self.plan.members.keys().cloned());
         self.changes.create(&source, template, PRIVATE);
-        let (target, current) =
-            (format!("../{source}"), self.changes.read_text(&source)?.unwrap_or_default());
+        let target = format!("../{source}");
+        let current = self.changes.read_text(&source)?.unwrap_or_default();
         let is_conversion = !self.before.files.contains_key(CREDENTIALS);
-        let (mut known, mut outdated) = (Vec::new(), Vec::new());
+        let mut known = Vec::new();
+        let mut outdated = Vec::new();
         for member in &members {
             let copy = format!("{member}/{CREDENTIALS}");
             // 0.1.4 wrote links. Where git cannot create a link, it writes the target into a file.
@@ -151,8 +153,8 @@ impl DirectoryUpdate {
 
     /// The new edit that all these members have. A source that has changed, too, wins.
     fn common_edit(&self, source: &str, file: &str, members: &[&str]) -> Result<Option<Vec<u8>>> {
-        let (base, current) =
-            (self.before.files.get(file), self.changes.read(source)?.as_deref().map(checksum));
+        let base = self.before.files.get(file);
+        let current = self.changes.read(source)?.as_deref().map(checksum);
         Ok(self.common_contents(file, members)?.filter(|common| {
             let edit = checksum(common);
             current.as_ref() == base
@@ -163,7 +165,8 @@ impl DirectoryUpdate {
 
     /// Updates the copies of a source, which may be gone. Returns the holders that keep another version.
     fn copy(&mut self, source: &str, file: &str, holders: &[String]) -> Result<Vec<String>> {
-        let (base, contents) = (self.before.files.get(file).cloned(), self.changes.read(source)?);
+        let base = self.before.files.get(file).cloned();
+        let contents = self.changes.read(source)?;
         let wanted = contents.as_deref().map(checksum);
         let mut editors = Vec::new();
         for name in holders {

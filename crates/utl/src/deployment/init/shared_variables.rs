@@ -65,7 +65,8 @@ impl DirectoryUpdate {
             let error = format!("init sets {} for each member, so remove it here", own.name);
             return Err(self.changes.invalid(file.source, error));
         }
-        let (found, given) = (env_file::checksums(&stored), self.before.variables.get(file.source).cloned());
+        let found = env_file::checksums(&stored);
+        let given = self.before.variables.get(file.source).cloned();
         for assignment in env_file::assignments(&stored) {
             let is_new =
                 given.as_ref().is_none_or(|given| given.get(assignment.name) != found.get(assignment.name));
@@ -137,9 +138,11 @@ impl DirectoryUpdate {
         base: &Checksums,
         holders: &[Holder<'_>],
     ) -> String {
-        let (mut shared, current) = (stored.to_owned(), env_file::checksums(stored));
+        let mut shared = stored.to_owned();
+        let current = env_file::checksums(stored);
         let Some(first) = holders.first() else { return shared };
-        let (written, names) = (env_file::assignments(&first.text), holders.iter().map(|holder| holder.name));
+        let written = env_file::assignments(&first.text);
+        let names = holders.iter().map(|holder| holder.name);
         let generated = env_file::checksums(&(file.generated)(&self.plan, first.name).unwrap_or_default());
         for variable in differences(&first.found, &first.given) {
             let edit = checksum_in(&first.found, variable);

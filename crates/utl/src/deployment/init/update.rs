@@ -109,9 +109,11 @@ impl DirectoryUpdate {
         if let Some(old) = &old {
             plan.record_moves_since(old, &Vec::from_iter(holders.members.values().flatten()));
         }
-        let (clients, renews, is_for_restore) =
-            (holders.clients.clone(), request.renew, request.is_for_restore);
-        let (before, after) = (Derivation::read(&changes)?, Derivation::default());
+        let clients = holders.clients.clone();
+        let renews = request.renew;
+        let is_for_restore = request.is_for_restore;
+        let before = Derivation::read(&changes)?;
+        let after = Derivation::default();
         if !is_for_restore {
             before.expect_sources(&changes, &plan)?;
         }
@@ -310,8 +312,8 @@ impl DirectoryUpdate {
         (ca_stem, authority): &NamedAuthority,
     ) -> Result {
         let [name, key_name] = ["crt", "key"].map(|extension| format!("{directory}/{stem}.{extension}"));
-        let (bundle_name, ca_name) =
-            (format!("{directory}/{ca_stem}.crt"), format!("{AUTHORITIES}/{ca_stem}.crt"));
+        let bundle_name = format!("{directory}/{ca_stem}.crt");
+        let ca_name = format!("{AUTHORITIES}/{ca_stem}.crt");
         if let Some(stored) = read_certificate(&self.changes, &name)? {
             // An interrupted renewal leaves a new key with the old certificate. A key may be missing because the
             // user has moved it to its client.
@@ -380,7 +382,8 @@ impl DirectoryUpdate {
 
 impl Holders {
     fn read(changes: &FileChanges) -> Result<Self> {
-        let (mut holders, directory) = (Self::default(), changes.path(""));
+        let mut holders = Self::default();
+        let directory = changes.path("");
         let entries = match fs::read_dir(&directory) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(holders),
             entries => entries.map_err(failed(&directory))?,

@@ -19,7 +19,8 @@ pub(super) fn record(changes: &mut FileChanges, member: &str) -> Result {
         let contents = changes.read(&format!("{member}/{file}"))?.unwrap_or_default();
         writeln!(listing, "{} {file}", checksum(&contents)).unwrap_or(());
     }
-    let (name, current) = (format!("{member}/{VERSIONS_FILE}"), checksum(listing.as_bytes()));
+    let name = format!("{member}/{VERSIONS_FILE}");
+    let current = checksum(listing.as_bytes());
     let history = changes.read_text(&name)?.unwrap_or_default();
     let (id, recorded) = versions(&history).last().unwrap_or_default();
     if recorded != current {

@@ -49,7 +49,8 @@ enum NewestData {
 impl Choice {
     pub(super) fn parse(parsed: &Parsed) -> Result<Self> {
         let text = |name| parsed.get(name).map(|value| value.trim().to_owned());
-        let (time, chain) = (text("to-time"), text("chain"));
+        let time = text("to-time");
+        let chain = text("chain");
         let revision = parsed.is_set("to-revision").then(|| parsed.int("to-revision"));
         match (&time, revision) {
             (Some(_), Some(_)) => return Err(Failure::bad_args("give either --to-time or --to-revision")),
@@ -83,11 +84,10 @@ impl Choice {
         last_number: u64,
         directory: &str,
     ) -> Result<RestoreRecord> {
-        let (host, settings) = (&hosts[0], MEMBER.settings(&hosts[0])?);
-        let (now, own_location) = (
-            host.now()? - i64::try_from(self.started.elapsed().as_millis()).unwrap_or(0),
-            variable(&settings, "ETCD_BACKUP_LOCATION"),
-        );
+        let host = &hosts[0];
+        let settings = MEMBER.settings(&hosts[0])?;
+        let now = host.now()? - i64::try_from(self.started.elapsed().as_millis()).unwrap_or(0);
+        let own_location = variable(&settings, "ETCD_BACKUP_LOCATION");
         let time = self.time.as_deref().map(|text| parse_time(text, now)).transpose()?;
         if let Some(time) = time.filter(|time| *time > now + times::SKEW_MILLIS) {
             let time = times::format(time);

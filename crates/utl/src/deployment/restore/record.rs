@@ -28,7 +28,8 @@ pub(super) struct RestoreRecord {
 
 impl RestoreRecord {
     fn read(host: &ClusterHost) -> Result<Option<Self>> {
-        let (path, text) = (format!("{ETC}/{RECORD_FILE}"), host.read(&format!("{ETC}/{RECORD_FILE}"))?);
+        let path = format!("{ETC}/{RECORD_FILE}");
+        let text = host.read(&format!("{ETC}/{RECORD_FILE}"))?;
         let record = (!text.is_empty()).then(|| serde_json::from_str(&text)).transpose();
         record.map_err(|error| host.failure(&format!("{path}: {error}")))
     }
@@ -81,7 +82,8 @@ impl RestoreRecord {
 
 /// Removes each request from a host, and the record of a pending restore.
 pub(super) fn withdraw(host: &ClusterHost, restarts: bool) -> Result {
-    let (stored, mut script) = (MEMBER.settings_text(host)?, String::new());
+    let stored = MEMBER.settings_text(host)?;
+    let mut script = String::new();
     let settings = env_file::set(&without_own_request(&stored), REQUEST, "", None);
     if settings != stored {
         script += &Host::replacement(MEMBER.file, &settings);

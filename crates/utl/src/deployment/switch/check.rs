@@ -173,7 +173,8 @@ pub(super) async fn examine(process: &MemberProcess, parsed: &Parsed, is_whole: 
 }
 
 fn summary(report: &Report) -> String {
-    let (name, seconds) = (go::printable(report.member.own.name.as_bytes()), report.member.pause_seconds);
+    let name = go::printable(report.member.own.name.as_bytes());
+    let seconds = report.member.pause_seconds;
     if report.is_etcd_rs {
         format!("{name} runs etcd-rs already.")
     } else if report.has(Severity::Problem) {

@@ -21,7 +21,8 @@ const WAL_BYTES: u64 = 128_000_000;
 /// Replaces the findings of the report. A member need not be healthy.
 pub(super) fn examine(unit: &Unit, process: Option<&MemberProcess>, data_dir: &Path, report: &mut Report) {
     report.keep_only_login();
-    let (now, next) = (unit.command(), unit.etcd_command());
+    let now = unit.command();
+    let next = unit.etcd_command();
     if next.binary.is_empty() || next.is_etcd_rs() {
         let text = format!("the command in {} would not start etcd", next.file);
         let action =

@@ -166,7 +166,9 @@ fn find(may_reload: bool) -> Result<String> {
 
 /// With a target, the findings say what keeps this host from switching to it.
 async fn state(unit: &Unit, target: Option<Store>, parsed: &Parsed) -> Result<UnitState> {
-    let (command, main, process) = (unit.command(), unit.main_process(), unit.member_process());
+    let command = unit.command();
+    let main = unit.main_process();
+    let process = unit.member_process();
     let has_our_binary = command.is_etcd_rs() || main.is_some_and(|main| main.is_ours);
     let mut report = match &process {
         Some(process) => match Box::pin(check::examine(process, parsed, target == Some(Store::EtcdRs))).await

@@ -69,8 +69,8 @@ pub(super) fn reload() -> Result {
 impl Unit {
     pub(super) fn read(name: &str) -> Option<Self> {
         let [text, properties] = ["cat", "show"].map(|verb| systemctl(&[verb, "--", name]).ok());
-        let (text, shared_variables) =
-            (UnitText::parse(&text?), systemctl(&["show-environment"]).unwrap_or_default());
+        let text = UnitText::parse(&text?);
+        let shared_variables = systemctl(&["show-environment"]).unwrap_or_default();
         Some(Self { name: name.to_owned(), text, properties: properties?, shared_variables })
     }
 
@@ -115,7 +115,8 @@ impl Unit {
 
     /// Why the next start would not get the data directory of the running member.
     pub(super) fn other_data_dir(&self, process: &MemberProcess) -> Option<String> {
-        let (command, running) = (self.command(), process.data_dir());
+        let command = self.command();
+        let running = process.data_dir();
         let file = |path: &Path| {
             fs::metadata(process.in_root(path)).map(|metadata| (metadata.dev(), metadata.ino())).ok()
         };
@@ -166,7 +167,8 @@ impl Unit {
     /// # Errors
     /// The unit would not run our binary with this target and the present flags.
     pub(super) fn selecting(&self, target: Store) -> Result<Option<String>, String> {
-        let (now, etcd) = (self.command(), self.etcd_command());
+        let now = self.command();
+        let etcd = self.etcd_command();
         if etcd.is_etcd_rs() && target == Store::EtcdRs && now.takeover_target() != Some(Store::Etcd) {
             return Ok(None);
         }
@@ -196,7 +198,8 @@ impl Unit {
         let Some(ours) = self.text.drop_in(DROP_IN) else { return Ok(None) };
         let [copy, own] =
             [UnitText::parse(ours), self.text.clone().without(DROP_IN)].map(|text| self.command_with(&text));
-        let (line, old_seal) = (own.line.replacen(&own.binary, &copy.binary, 1), seal(&copy.line));
+        let line = own.line.replacen(&own.binary, &copy.binary, 1);
+        let old_seal = seal(&copy.line);
         if line == copy.line || ours.lines().all(|own_line| own_line != old_seal) {
             return Ok(None);
         }
@@ -426,8 +429,8 @@ mod tests {
 
     #[test]
     fn a_rollback_takes_the_edited_command_of_the_unit_unless_the_drop_in_has_edits_too() {
-        let (text, edited) =
-            (selected(&unit(OWN, &[]), Store::EtcdRs), OWN.replace("--name", "--cert-file=c --name"));
+        let text = selected(&unit(OWN, &[]), Store::EtcdRs);
+        let edited = OWN.replace("--name", "--cert-file=c --name");
         let first_flag = |drop_in: &str| unit(&edited, &[(DROP_IN, drop_in)]).etcd_command().args.remove(0);
         assert_eq!(first_flag(&text), "--cert-file=c");
         assert_eq!(first_flag(&text.replace("--name", "--ours --name")), "--ours");

@@ -83,7 +83,8 @@ impl UnitCommand {
             words.iter().position(|word| word.starts_with('/') && is_binary(word)).unwrap_or(words.len())
         };
         let mut words = words.into_iter().skip(place);
-        let (binary, args): (_, Vec<_>) = (words.next().unwrap_or_default(), words.collect());
+        let binary = words.next().unwrap_or_default();
+        let args: Vec<_> = words.collect();
 
         let working_directory =
             Path::new("/").join(directories.last().map_or("", |directory| directory.trim_start_matches('-')));
@@ -163,7 +164,8 @@ impl UnitCommand {
 fn is_binary(word: &str) -> bool {
     let name = word.rsplit('/').next().unwrap_or_default();
     let is_executable = || {
-        let (path, mut start) = (Path::new(word).canonicalize().ok().filter(|path| path.is_file())?, [0; 4]);
+        let path = Path::new(word).canonicalize().ok().filter(|path| path.is_file())?;
+        let mut start = [0; 4];
         std::fs::File::open(&path).and_then(|mut file| file.read_exact(&mut start)).ok()?;
         Some(path.file_name()?.to_str()?.starts_with("etcd") && start == *b"\x7fELF")
     };
@@ -184,7 +186,8 @@ impl UnitContext<'_> {
         let (prefix, instance) = stem.split_once('@').unwrap_or((stem, ""));
         let machine_id =
             value.contains("%m").then(|| (self.read)("/etc/machine-id")).flatten().unwrap_or_default();
-        let (mut result, mut letters) = (String::new(), value.chars());
+        let mut result = String::new();
+        let mut letters = value.chars();
         while let Some(letter) = letters.next() {
             if letter != '%' {
                 result.push(letter);
@@ -214,7 +217,10 @@ impl UnitContext<'_> {
 
 /// Splits a line into words, and removes their quotes.
 pub(super) fn split(line: &str) -> Vec<String> {
-    let (mut words, mut word, mut quote, mut letters) = (Vec::new(), None::<String>, None, line.chars());
+    let mut words = Vec::new();
+    let mut word = None::<String>;
+    let mut quote = None;
+    let mut letters = line.chars();
     while let Some(letter) = letters.next() {
         match letter {
             '\\' => {
@@ -239,7 +245,8 @@ fn expand(words: Vec<String>, variables: &Variables) -> Vec<String> {
         if let Some(name) = word.strip_prefix('$').filter(|name| !name.starts_with(['{', '$', '('])) {
             return split(value(name));
         }
-        let (mut result, mut rest) = (String::new(), &*word);
+        let mut result = String::new();
+        let mut rest = &*word;
         while let Some((before, after)) = rest.split_once('$') {
             let braced = after.strip_prefix('{').and_then(|inner| inner.split_once('}'));
             result.extend([before, braced.map_or("$", |(name, _)| value(name))]);

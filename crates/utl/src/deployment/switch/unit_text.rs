@@ -8,7 +8,8 @@ pub(super) struct UnitText {
 
 impl UnitText {
     pub(super) fn parse(text: &str) -> Self {
-        let (mut files, mut may_begin) = (vec![(String::new(), String::new())], true);
+        let mut files = vec![(String::new(), String::new())];
+        let mut may_begin = true;
         for line in text.lines() {
             let is_path = |path: &&str| {
                 path.starts_with('/') && [".service", ".conf"].iter().any(|end| path.ends_with(end))

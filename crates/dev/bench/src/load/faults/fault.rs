@@ -97,7 +97,8 @@ impl Fault {
 async fn early_removal(mut members: Members<'_>, network: &Network) -> Result<Duration> {
     let [leader, removed, dead] = members.roles().await?;
     fill(leader, 2500).await?;
-    let (removal, new) = (pb::MemberRemoveRequest { id: id(removed).await? }, members.add(leader).await?);
+    let removal = pb::MemberRemoveRequest { id: id(removed).await? };
+    let new = members.add(leader).await?;
     network.throttle(new).await?;
     longest_gap(leader, async {
         members.spawn(new, "existing")?;
@@ -146,7 +147,8 @@ async fn just_ready(mut members: Members<'_>) -> Result<Duration> {
 async fn transfer_and_removal(members: Members<'_>) -> Result<Duration> {
     let [leader, follower, _] = members.roles().await?;
     let id = id(follower).await?;
-    let (removal, transfer) = (pb::MemberRemoveRequest { id }, pb::MoveLeaderRequest { target_id: id });
+    let removal = pb::MemberRemoveRequest { id };
+    let transfer = pb::MoveLeaderRequest { target_id: id };
     longest_gap(leader, async {
         tokio::join!(attempt(leader, REMOVE, &removal), attempt(leader, MOVE_LEADER, &transfer),);
         Ok(())

@@ -114,7 +114,8 @@ impl Drop for Members<'_> {
 /// The command that starts a member. `hosts` has the host of each member, and `variables` is the whole environment.
 pub(crate) fn command(flags: &Flags, member: u8, hosts: &[u8], state: &str, variables: &[&str]) -> Command {
     let host = hosts[usize::from(member)];
-    let (name, client) = (format!("m{member}"), format!("http://{}", client_address(host)));
+    let name = format!("m{member}");
+    let client = format!("http://{}", client_address(host));
     let cluster: Vec<String> =
         hosts.iter().enumerate().map(|(other, host)| format!("m{other}={}", peer_url(*host))).collect();
     let mut command = Command::new("nsenter");
@@ -174,7 +175,8 @@ pub(super) async fn passes(member: u8, path: &str) -> Result<()> {
 
 /// Sends a request; `line` has its method and path. Unless the status is 200, the error has the response in one line.
 pub(crate) async fn http(member: u8, line: &str, body: &str) -> Result<()> {
-    let (mut socket, mut response) = (TcpStream::connect(client_address(member)).await?, String::new());
+    let mut socket = TcpStream::connect(client_address(member)).await?;
+    let mut response = String::new();
     let headers = format!("Host: bench\r\nConnection: close\r\nContent-Length: {}", body.len());
     socket.write_all(format!("{line} HTTP/1.1\r\n{headers}\r\n\r\n{body}").as_bytes()).await?;
     socket.read_to_string(&mut response).await?;

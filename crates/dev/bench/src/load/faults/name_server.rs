@@ -22,7 +22,8 @@ pub(super) async fn serve(socket: UdpSocket) {
 }
 
 fn response(query: &[u8]) -> Option<Vec<u8>> {
-    let (mut labels, mut at) = (Vec::new(), HEADER_BYTES);
+    let mut labels = Vec::new();
+    let mut at = HEADER_BYTES;
     while let length @ 1.. = usize::from(*query.get(at)?) {
         labels.push(String::from_utf8_lossy(query.get(at + 1..=at + length)?));
         at += 1 + length;

@@ -53,7 +53,8 @@ impl Network {
         fs::write("/proc/sys/net/ipv4/ip_forward", "1").context("enable routing")?;
         run("ip link set lo up").await?;
         for host in 0..HOSTS {
-            let (address, inside) = (address(host), namespace(host));
+            let address = address(host);
+            let inside = namespace(host);
             run(&format!(
                 "ip netns add m{host}
                  ip link add name to{host} up type veth peer name eth0 netns m{host}
@@ -82,7 +83,8 @@ impl Network {
     /// Returns a selector for the connections that a host opens from now on. A rule cannot see the state of a connection,
     /// so the host gets a new range of source ports.
     pub(crate) async fn new_connections(&self, host: u8) -> Result<String> {
-        let (first, last) = (10_000, 29_999);
+        let first = 10_000;
+        let last = 29_999;
         let script = format!("echo {first} {last} >/proc/sys/net/ipv4/ip_local_port_range");
         output_of(Command::new("nsenter").args([&namespace(host), "sh", "-c", &script])).await?;
         Ok(format!("from {} sport {first}-{last}", address(host)))
@@ -112,7 +114,8 @@ impl Network {
 
     /// The bytes that a host has received.
     pub(super) fn received(&self, host: u8) -> Result<u64> {
-        let (table, link) = (fs::read_to_string("/proc/net/dev")?, format!("to{host}:"));
+        let table = fs::read_to_string("/proc/net/dev")?;
+        let link = format!("to{host}:");
         let sent = table.lines().find_map(|line| line.trim().strip_prefix(&link)?.split_whitespace().nth(8));
         Ok(sent.context("the link has no counters")?.parse()?)
     }

@@ -35,7 +35,9 @@ pub(super) async fn longest_gap(member: u8, fault: impl Future<Output = Result<(
 async fn write(member: u8, is_over: &Cell<bool>) -> Result<Duration> {
     let mut connection = Connection::open(client_address(member)).await?;
     let put = framed(&messages::put(messages::hot_key(0), messages::value(0)));
-    let (mut ticks, mut written, mut longest) = (interval(INTERVAL), Instant::now(), Duration::ZERO);
+    let mut ticks = interval(INTERVAL);
+    let mut written = Instant::now();
+    let mut longest = Duration::ZERO;
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     while written.elapsed() < GAP_MAX {
         tokio::select! {
@@ -47,7 +49,8 @@ async fn write(member: u8, is_over: &Cell<bool>) -> Result<Duration> {
         }
         while let Some(frame) = connection.frame()? {
             if matches!(frame, Frame::Headers { ok: true, end: true, .. }) {
-                (longest, written) = (longest.max(written.elapsed()), Instant::now());
+                longest = longest.max(written.elapsed());
+                written = Instant::now();
                 if is_over.get() {
                     return Ok(longest);
                 }

@@ -46,7 +46,8 @@ impl<'a> ApiServer<'a> {
     /// Opens all connections.
     pub(super) async fn connect(target: &Target, objects: &'a Objects, second: Duration) -> Result<Self> {
         let connect = async |prefix: &str| Resource::connect(target, prefix, second).await;
-        let (mut others, mut monitors) = (Vec::new(), Vec::new());
+        let mut others = Vec::new();
+        let mut monitors = Vec::new();
         for number in 0..OTHERS {
             others.push(connect(&format!("/registry/resource-{number:02}/")).await?);
         }
@@ -125,7 +126,8 @@ impl<'a> ApiServer<'a> {
 
     /// A pod is created and bound to a node. Its kubelet reports it as pending, and then as running.
     pub(super) async fn add_pod(&self, pod: usize) -> Result<()> {
-        let (key, without_status) = (objects::pod_key(pod), objects::pod_bytes(pod) * 3 / 4);
+        let key = objects::pod_key(pod);
+        let without_status = objects::pod_bytes(pod) * 3 / 4;
         for _ in ["create", "bind"] {
             self.pods.put(&key, self.objects.value(without_status), 0).await?;
         }
@@ -164,7 +166,8 @@ impl<'a> ApiServer<'a> {
         if let Some((id, _)) = shared.filter(|(_, granted)| granted.elapsed() < self.second) {
             return Ok(id);
         }
-        let (ttl, granted) = (i64::try_from((EVENT_TTL * self.second).as_secs())? + 1, now());
+        let ttl = i64::try_from((EVENT_TTL * self.second).as_secs())? + 1;
+        let granted = now();
         let request = pb::LeaseGrantRequest { ttl, id: 0 };
         let lease: pb::LeaseGrantResponse = self.events.client.call(LEASE_GRANT, &request).await?;
         *shared = Some((lease.id, granted));

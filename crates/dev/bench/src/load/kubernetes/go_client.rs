@@ -47,7 +47,8 @@ impl GoClient {
         let mut builder = h2::client::Builder::new();
         let (sender, connection) =
             Box::pin(builder.initial_window_size(STREAM_WINDOW).handshake(socket)).await?;
-        let ((received, pieces), mut tasks) = (unbounded_channel(), JoinSet::new());
+        let (received, pieces) = unbounded_channel();
+        let mut tasks = JoinSet::new();
         tasks.spawn(async {
             // The calls report a failure of the connection.
             drive(connection, pieces).await;
@@ -127,7 +128,8 @@ async fn drive(
     mut connection: Connection<TlsStream<TcpStream>, Bytes>,
     mut pieces: UnboundedReceiver<usize>,
 ) -> Option<()> {
-    let (mut pings, mut window) = (connection.ping_pong()?, Window { bytes: FIRST_WINDOW, bandwidth: 0.0 });
+    let mut pings = connection.ping_pong()?;
+    let mut window = Window { bytes: FIRST_WINDOW, bandwidth: 0.0 };
     loop {
         let mut sample = tokio::select! { _ = &mut connection => None, piece = pieces.recv() => piece }?;
         if window.bytes == WINDOW_MAX {

@@ -56,7 +56,8 @@ fn pod_name(pod: usize) -> String {
 
 /// The size of a running pod: 4 to 9 kB, for one to three containers.
 pub(super) const fn pod_bytes(pod: usize) -> usize {
-    let (application, containers) = (pod % APPLICATIONS, [1, 1, 2, 2, 3][pod % 5]);
+    let application = pod % APPLICATIONS;
+    let containers = [1, 1, 2, 2, 3][pod % 5];
     1850 + 2100 * containers + 12 * application
 }
 

@@ -212,7 +212,8 @@ impl Seen {
         for event in response.events {
             let kv = event.kv.context("an event without a key")?;
             ensure!(kv.version == 1 || event.prev_kv.is_some(), "an event lacks the previous value");
-            (self.revision, self.events) = (kv.mod_revision, self.events + 1);
+            self.revision = kv.mod_revision;
+            self.events += 1;
         }
         Ok(())
     }

@@ -36,7 +36,8 @@ impl LargeStore<'_> {
     /// Adds a learner, waits until it has caught up, and removes it. So its failure leaves the source its quorum.
     pub(super) async fn join(&mut self) -> Result<()> {
         let client = &self.truncate_log().await?;
-        let (listener, mut member) = (TcpListener::bind("127.0.0.1:0").await?, Member::new("new")?);
+        let listener = TcpListener::bind("127.0.0.1:0").await?;
+        let mut member = Member::new("new")?;
         member.advertised = listener.local_addr()?;
         let add = pb::MemberAddRequest {
             peer_ur_ls: vec![format!("http://{}", member.advertised)],
@@ -68,8 +69,11 @@ impl LargeStore<'_> {
     }
 
     async fn transfer(&self, client: &BulkClient, member: &Member, listener: TcpListener) -> Result<()> {
-        let (run, term, files) = (self.run, client.status().await?.raft_term, self.disk_bytes());
-        let (directory, written) = (TempDir::new_in(&run.flags.data)?, Cell::new(0));
+        let run = self.run;
+        let term = client.status().await?.raft_term;
+        let files = self.disk_bytes();
+        let directory = TempDir::new_in(&run.flags.data)?;
+        let written = Cell::new(0);
         let link =
             CountingLink { flags: &run.flags.large, sent: Cell::new(0), free_at: Instant::now().into() };
         let existing = ["--initial-cluster-state=existing"];
@@ -99,7 +103,8 @@ impl LargeStore<'_> {
     }
 
     async fn keep_writing(&self, client: &BulkClient, written: &Cell<u64>) -> Result<()> {
-        let (set, mut ticks) = (self.run.set, interval(Duration::from_secs(1) / WRITES_PER_SECOND));
+        let set = self.run.set;
+        let mut ticks = interval(Duration::from_secs(1) / WRITES_PER_SECOND);
         let put_bytes = (KEY_BYTES + set.value_bytes) as u64;
         let puts = (self.run.flags.large.write_kb * 1000).div_ceil(put_bytes * u64::from(WRITES_PER_SECOND));
         loop {
@@ -118,7 +123,8 @@ async fn catch_up(
     process: &MeteredProcess,
     directory: &Path,
 ) -> Result<()> {
-    let (mut best, mut progressed) = ((0, 0, i64::MAX), Instant::now());
+    let mut best = (0, 0, i64::MAX);
+    let mut progressed = Instant::now();
     loop {
         let wanted = source.revision().await?;
         sleep(LAG).await;
@@ -130,7 +136,8 @@ async fn catch_up(
         }
         let reached = (best.0.max(disk_usage(directory) >> 20), process.peak.get() >> 20, best.2.min(lag));
         if reached != best {
-            (best, progressed) = (reached, Instant::now());
+            best = reached;
+            progressed = Instant::now();
         }
         ensure!(progressed.elapsed() < STALL, "the new member has made no progress for {STALL:?}");
     }
@@ -162,8 +169,8 @@ impl CountingLink<'_> {
         let mut callee = TcpStream::connect(target).await?;
         caller.set_nodelay(true)?;
         callee.set_nodelay(true)?;
-        let ((mut from_caller, mut to_caller), (mut from_callee, mut to_callee)) =
-            (caller.split(), callee.split());
+        let (mut from_caller, mut to_caller) = caller.split();
+        let (mut from_callee, mut to_callee) = callee.split();
         let inward = async {
             let mut buffer = vec![0; 1 << 18];
             while let read @ 1.. = from_caller.read(&mut buffer).await? {

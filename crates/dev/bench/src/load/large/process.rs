@@ -134,7 +134,9 @@ impl LargeRun<'_> {
                 .map(|process| process.sample().map(|_| process.cpu.get()))
                 .sum::<Result<Duration>>()
         };
-        let (mut work, mut progress, mut reported) = (Box::pin(work), (now(), sample()?), now());
+        let mut work = Box::pin(work);
+        let mut progress = (now(), sample()?);
+        let mut reported = now();
         loop {
             tokio::select! {
                 result = &mut work => {
@@ -155,7 +157,9 @@ impl LargeRun<'_> {
             if reported.elapsed() > REPORT_INTERVAL {
                 reported = now();
                 for process in processes {
-                    let (role, pid, peak) = (process.role, process.pid(), process.peak.get() >> 20);
+                    let role = process.role;
+                    let pid = process.pid();
+                    let peak = process.peak.get() >> 20;
                     eprintln!(
                         "{:<9} {step} goes on; the {role} (process {pid}) has reached {peak} MiB",
                         self.product.name
@@ -172,7 +176,8 @@ impl LargeRun<'_> {
         processes: &[&MeteredProcess],
         work: impl Future<Output = Result<T>>,
     ) -> Result<T> {
-        let (begun, mut before) = (now(), Vec::new());
+        let begun = now();
+        let mut before = Vec::new();
         for process in processes {
             process.peak.set(0);
             process.sample()?;

@@ -78,7 +78,8 @@ struct SteadyWorkload<'a> {
 
 /// Fills a new cluster, and runs the workload for this number of compactions. A failed request or an election is an error.
 pub(super) async fn measure(run: &LargeRun<'_>, compactions: u32) -> Result<()> {
-    let (set, directory) = (run.set, &TempDir::new_in(&run.flags.data)?);
+    let set = run.set;
+    let directory = &TempDir::new_in(&run.flags.data)?;
     let (members, processes) = start(run, directory)?;
     let processes = &Vec::from_iter(&processes);
     let client = &run.supervise("start", processes, serving(&members[0])).await?;
@@ -98,7 +99,8 @@ pub(super) async fn measure(run: &LargeRun<'_>, compactions: u32) -> Result<()> 
     let intervals = async {
         let mut total = Samples::default();
         for number in 1..=compactions {
-            let (step, revision) = (format!("interval {number}"), history.horizon(client.revision().await?));
+            let step = format!("interval {number}");
+            let revision = history.horizon(client.revision().await?);
             let samples = workload.interval(&step, revision).await?;
             run.add(&step, "put p99", Unit::Seconds, samples.puts.quantile(0.99).as_secs_f64());
             total.merge(&samples);
@@ -143,7 +145,10 @@ fn add(run: &LargeRun<'_>, step: &str, samples: &Samples) {
 impl SteadyWorkload<'_> {
     /// Compacts at `revision`, and runs the workload until both the compaction and the interval are over.
     async fn interval(&mut self, step: &str, revision: i64) -> Result<Samples> {
-        let (run, client, begun, is_compacted) = (self.run, self.client, now(), Cell::new(false));
+        let run = self.run;
+        let client = self.client;
+        let begun = now();
+        let is_compacted = Cell::new(false);
         let compacting = async {
             let request = pb::CompactionRequest { revision, physical: true };
             client.send(COMPACT, framed(&request).into(), |_| ()).await?;
@@ -164,15 +169,17 @@ impl SteadyWorkload<'_> {
     }
 
     async fn slice(&mut self) -> Result<Samples> {
-        let (set, rate) = (self.run.set, self.run.flags.steady_rate.unwrap_or(DEFAULT_RATE));
+        let set = self.run.set;
+        let rate = self.run.flags.steady_rate.unwrap_or(DEFAULT_RATE);
         let put = |update, out: &mut Vec<u8>| {
             let value = messages::stamped(messages::object_of(update, set.value_bytes));
             frame(&messages::put(set.key(set.random(update)), value), out);
         };
-        let (load, puts) =
-            (Numbered::new(self.updates, put).at_rate(rate), u64::from(rate) * SLICE.as_secs());
+        let load = Numbered::new(self.updates, put).at_rate(rate);
+        let puts = u64::from(rate) * SLICE.as_secs();
         let shape = Shape { path: PUT, in_flight: IN_FLIGHT, until: Until::Requests(puts) };
-        let (load, events) = (RefCell::new(load), Cell::new(Some(puts * self.targets.len() as u64)));
+        let load = RefCell::new(load);
+        let events = Cell::new(Some(puts * self.targets.len() as u64));
         let namespace = set.namespace(set.random(!self.updates));
         let (updates, arrived, pages) = tokio::try_join!(
             closed_loop::run(&self.targets, shape, &load),

@@ -33,7 +33,8 @@ pub(super) struct LargeStore<'a> {
 
 impl<'a> LargeStore<'a> {
     pub(super) fn new(run: &'a LargeRun<'a>) -> Result<Self> {
-        let (member, directory) = (Member::new("source")?, TempDir::new_in(&run.flags.data)?);
+        let member = Member::new("source")?;
+        let directory = TempDir::new_in(&run.flags.data)?;
         let process = run.spawn_member("member", &[&member], directory.path(), &[])?;
         Ok(Self { run, member, process, directory, empty_memory: 0 })
     }

@@ -31,8 +31,10 @@ impl LargeStore<'_> {
     }
 
     pub(super) async fn backup(&self, client: &BulkClient) -> Result<()> {
-        let (run, temporary) = (self.run, TempDir::new_in(&self.run.flags.data)?);
-        let (directory, store) = (temporary.path(), temporary.path().join("store"));
+        let run = self.run;
+        let temporary = TempDir::new_in(&self.run.flags.data)?;
+        let directory = temporary.path();
+        let store = temporary.path().join("store");
         self.tool(None, directory, "backup new-key key")?.finish().await?;
         let line = format!(
             "--endpoints={} backup run store --key-file=key --temp-dir=. --interval=1s",
@@ -62,7 +64,9 @@ impl LargeStore<'_> {
 
     /// Restores the file that the step `origin` has written. Fails unless a member with that data has the source's hash.
     async fn restore(&self, origin: &str, client: &BulkClient, directory: &Path) -> Result<()> {
-        let (run, member, step) = (self.run, Member::new("restored")?, format!("restore after {origin}"));
+        let run = self.run;
+        let member = Member::new("restored")?;
+        let step = format!("restore after {origin}");
         run.bytes(origin, "file", fs::metadata(directory.join(FILE))?.len());
         let line = format!(
             "snapshot restore {FILE} --name=restored --data-dir=restored --bump-revision=0 --initial-cluster={} \
@@ -89,7 +93,8 @@ impl LargeStore<'_> {
 
     /// Starts the product's tool in a directory. If etcd has no tool for the command, this build's tool stands in.
     fn tool(&self, of_etcd: Option<&str>, directory: &Path, line: &str) -> Result<MeteredProcess> {
-        let (flags, server) = (self.run.flags, &self.run.product.program);
+        let flags = self.run.flags;
+        let server = &self.run.product.program;
         let program = match (server.with_file_name("etcd-rs-ctl"), of_etcd) {
             (own, _) if own.exists() => own,
             (_, Some(name)) => server.with_file_name(name),

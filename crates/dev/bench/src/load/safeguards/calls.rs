@@ -125,7 +125,8 @@ impl GridCell for CallCell {
             trial.variables.push(CHEAP_HASHES);
             trial.found(3).await?;
             let [leader, follower, third] = trial.roles().await?;
-            let (address, leader_id) = (client_address(follower), id(leader).await?);
+            let address = client_address(follower);
+            let leader_id = id(leader).await?;
             grant_leases(address).await?;
             let mut admin = Admin { connection: Connection::open(address).await? };
             let mut token = None;
@@ -274,7 +275,9 @@ impl Caller {
     }
 
     async fn renew(&self, leases: i64) -> Result<()> {
-        let (mut requests, mut body, mut renewed) = (Vec::new(), Vec::new(), 0);
+        let mut requests = Vec::new();
+        let mut body = Vec::new();
+        let mut renewed = 0;
         (1..=leases).for_each(|id| frame(&pb::LeaseKeepAliveRequest { id }, &mut requests));
         self.client.send(LEASE_KEEP_ALIVE, requests.into(), |piece| body.extend_from_slice(piece)).await?;
         cut(&body, |response| {
@@ -291,7 +294,9 @@ impl Caller {
         // Events of an earlier attempt have another value.
         let value = messages::stamped(messages::value(0));
         let put = messages::put(WATCHED_KEY.into(), value.clone());
-        let (mut puts, mut ticks, mut has_arrived) = (FuturesUnordered::new(), interval(BACKOFF), false);
+        let mut puts = FuturesUnordered::new();
+        let mut ticks = interval(BACKOFF);
+        let mut has_arrived = false;
         while !has_arrived {
             let receive = watch.turn(|_, response| {
                 let events = pb::WatchResponse::decode(response)?.events;

@@ -90,7 +90,8 @@ pub(super) fn cells() -> Vec<Box<dyn GridCell>> {
             }
         }
     }
-    let (load, shape) = (CostLoad::Resumed { prev_kv: true, is_staggered: false }, CostShape::OVERLAPS);
+    let load = CostLoad::Resumed { prev_kv: true, is_staggered: false };
+    let shape = CostShape::OVERLAPS;
     cells.push(Box::new(CostCell { name: format!("cost.watch.resumed.prev-kv.{shape}"), load, shape }));
     cells.push(Box::new(HandshakeCell));
     cells
@@ -136,7 +137,8 @@ impl GridCell for CostCell {
 impl CostCell {
     /// `filled` is the revision before the update, and `changes` has the last change of each key.
     async fn measure(&self, trial: &mut Trial<'_>, filled: i64, changes: &[Change]) -> Result<()> {
-        let (shape, mut meter) = (self.shape, CostMeter::new(trial)?);
+        let shape = self.shape;
+        let mut meter = CostMeter::new(trial)?;
         match self.load {
             CostLoad::Light => self.measure_light_watcher(trial, filled).await?,
             CostLoad::Live { prev_kv } => {
@@ -263,8 +265,9 @@ impl CostCell {
     async fn renew(&self) -> Result<()> {
         let leases = self.shape.count / self.shape.connections();
         let renewals = (0..self.shape.connections()).map(async |connection| {
-            let (mut streams, mut requests, mut stream) =
-                (Streams::connect(client_address(0)).await?, Vec::new(), None);
+            let mut streams = Streams::connect(client_address(0)).await?;
+            let mut requests = Vec::new();
+            let mut stream = None;
             for prefix in connection * leases..(connection + 1) * leases {
                 frame(&pb::LeaseKeepAliveRequest { id: lease(prefix) }, &mut requests);
             }

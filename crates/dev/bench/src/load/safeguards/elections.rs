@@ -58,12 +58,14 @@ impl GridCell for ElectionCell {
                 trial.variables.extend(LONG_TIMEOUTS);
             }
             trial.found(3).await?;
-            let (first_term, mut wait) = (status(0).await?.raft_term, Duration::ZERO);
+            let first_term = status(0).await?.raft_term;
+            let mut wait = Duration::ZERO;
             for _ in 0..REPETITIONS {
                 sleep(IDLE).await;
                 let roles = trial.roles().await?;
                 self.fault.cause(trial, roles).await?;
-                let (ended, put) = (Instant::now(), messages::put("key".into(), messages::value(0)));
+                let ended = Instant::now();
+                let put = messages::put("key".into(), messages::value(0));
                 retry("put after the fault", async || {
                     timeout(PUT_TIMEOUT, call(roles[0], PUT, &put)).await?
                 })

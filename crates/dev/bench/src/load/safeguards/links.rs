@@ -164,7 +164,8 @@ impl LinkCell {
     }
 
     async fn selectors(&self, trial: &Trial<'_>, member: u8, leader: u8) -> Result<Vec<String>> {
-        let (own, leader) = (address(member), address(leader));
+        let own = address(member);
+        let leader = address(leader);
         let calls = match self.cut {
             Cut::Nothing => vec![],
             Cut::NewOutbound => vec![trial.network.new_connections(member).await?],

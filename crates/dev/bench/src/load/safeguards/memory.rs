@@ -95,10 +95,12 @@ impl GridCell for MemoryCell {
 
 impl MemoryCell {
     async fn apply_load(&self, stages: &mut LoadStages<'_, '_>) -> Result<()> {
-        let (client, limit) = (&BulkClient::connect(client_address(0)).await?, self.limit);
+        let client = &BulkClient::connect(client_address(0)).await?;
+        let limit = self.limit;
         match self.load.1 {
             MemoryLoad::CatchUp => {
-                let (set, other) = (DataSet::new(20_000, 32), BulkClient::connect(client_address(1)).await?);
+                let set = DataSet::new(20_000, 32);
+                let other = BulkClient::connect(client_address(1)).await?;
                 stages.trial.stop(0).await?;
                 set.put(&other, (0..set.keys).cycle().take(usize::try_from(1200 * limit)?)).await?;
                 stages.trial.start(0)?;

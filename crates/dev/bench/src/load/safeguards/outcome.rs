@@ -113,7 +113,8 @@ impl CellOutcome {
             let [step, started, writing, health] = word.split(':').collect::<Vec<_>>()[..] else {
                 bail!("the trial printed {line}");
             };
-            let (started, writing) = (started.parse()?, writing.parse()?);
+            let started = started.parse()?;
+            let writing = writing.parse()?;
             Ok(Observation { step: step.to_owned(), started, writing, is_health_true: health.parse()? })
         };
         let (figures, steps): (Vec<_>, Vec<_>) = line.split_whitespace().partition(|word| word.contains('='));

@@ -150,7 +150,8 @@ impl<'a> Trial<'a> {
             let leader = status(self.members[0].host).await?.leader;
             self.members.iter().position(|member| member.id == leader).context("there is no leader")
         });
-        let (leader, count) = (u8::try_from(leader.await?)?, u8::try_from(self.members.len())?);
+        let leader = u8::try_from(leader.await?)?;
+        let count = u8::try_from(self.members.len())?;
         self.note(&format!("m{leader} leads"))?;
         Ok([0, 1, 2].map(|step| (leader + step) % count))
     }

@@ -58,7 +58,8 @@ impl Data {
                 loaded.root_token = Some(admin.log_in("root").await?);
             }
             _ => {
-                let (set, client) = (session.set, session.client().await?);
+                let set = session.set;
+                let client = session.client().await?;
                 set.put(client, 0..set.keys).await?;
                 loaded.old_revision = client.revision().await?;
                 set.put(client, set.scattered(0..set.keys)).await?;

@@ -266,7 +266,8 @@ fn auth() -> [Row; 6] {
             Ok(())
         }),
         row("user-add", 3, async |s, n| {
-            let (name, password) = (format!("user-{n}"), "password".to_owned());
+            let name = format!("user-{n}");
+            let password = "password".to_owned();
             s.check(
                 Method::UserAdd,
                 pb::AuthUserAddRequest { name, password, ..Default::default() },
@@ -354,7 +355,8 @@ async fn count(session: &Session<'_>, request: pb::RangeRequest) -> Result<()> {
 }
 
 async fn list(session: &Session<'_>, request: pb::RangeRequest) -> Result<()> {
-    let (version, bytes) = (version(&request), if request.keys_only { 0 } else { session.set.value_bytes });
+    let version = version(&request);
+    let bytes = if request.keys_only { 0 } else { session.set.value_bytes };
     let response: pb::RangeResponse = session.call(Method::Range, request).await?;
     ensure!(response.kvs.iter().all(|kv| kv.version == version), "a key of another revision");
     is_whole(session, &response.kvs, bytes)
@@ -379,7 +381,8 @@ async fn receive<M: Message + Default>(
     request: impl Message,
     mut take: impl FnMut(M),
 ) -> Result<()> {
-    let (mut partial, mut decoded) = (Vec::new(), Ok(()));
+    let mut partial = Vec::new();
+    let mut decoded = Ok(());
     let add = |piece: &[u8]| {
         partial.extend_from_slice(piece);
         match cut(&partial, |message| Ok(M::decode(message).map(&mut take)?)).map(<[u8]>::len) {
@@ -399,7 +402,8 @@ async fn range_stream(session: &Session<'_>, _: u64) -> Result<()> {
 }
 
 async fn snapshot(session: &Session<'_>, _: u64) -> Result<()> {
-    let (mut bytes, DataSet { keys, value_bytes, .. }) = (0, session.set);
+    let mut bytes = 0;
+    let DataSet { keys, value_bytes, .. } = session.set;
     receive(session, Method::Snapshot, (), |chunk: pb::SnapshotResponse| bytes += chunk.blob.len()).await?;
     ensure!(bytes as u64 > keys * *value_bytes as u64, "a snapshot of {bytes} bytes");
     Ok(())
@@ -437,15 +441,18 @@ async fn watch(
 ) -> Result<(Streams, u64)> {
     let request =
         framed(&pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create.clone())) });
-    let (mut streams, mut stream) = (Streams::connect(session.address).await?, None);
+    let mut streams = Streams::connect(session.address).await?;
+    let mut stream = None;
     for _ in 0..watchers {
         stream = Some(streams.open_or_send(stream, WATCH, &request)?);
     }
-    let (mut created, mut events) = (0, 0);
+    let mut created = 0;
+    let mut events = 0;
     while created < watchers {
         let take = |_, message: &[u8]| {
             let (count, is_created) = skim_watch_response(message, |_| Some(())).context("a bad response")?;
-            (created, events) = (created + u64::from(is_created), events + count);
+            created += u64::from(is_created);
+            events += count;
             Ok(())
         };
         streams.turn(take).await?;
@@ -486,7 +493,8 @@ async fn follow(session: &Session<'_>, watchers: u64, prev_kv: bool) -> Result<(
 
 /// Watches the second version of each key.
 async fn replay(session: &Session<'_>, prev_kv: bool) -> Result<()> {
-    let (set, start_revision) = (session.set, session.loaded.old_revision + 1);
+    let set = session.set;
+    let start_revision = session.loaded.old_revision + 1;
     let create = pb::WatchCreateRequest { prev_kv, start_revision, ..messages::watch_with_previous(ALL) };
     let (mut streams, early) = watch(session, &create, 1).await?;
     events(&mut streams, set.keys.saturating_sub(early), set.value_bytes << u8::from(prev_kv)).await
@@ -518,7 +526,9 @@ async fn grant_with_keys(session: &Session<'_>, leases: u64) -> Result<()> {
 
 /// Renews 100 leases on one stream, with this many requests in flight.
 async fn keep_alive(session: &Session<'_>, call: u64, in_flight: u64) -> Result<()> {
-    let (mut streams, mut stream, renewed) = (Streams::connect(session.address).await?, None, Cell::new(0));
+    let mut streams = Streams::connect(session.address).await?;
+    let mut stream = None;
+    let renewed = Cell::new(0);
     let take = |_, message: &[u8]| {
         ensure!(pb::LeaseKeepAliveResponse::decode(message)?.ttl > 0, "the lease has expired");
         renewed.update(|renewed| renewed + 1);
@@ -554,7 +564,8 @@ async fn resign(session: &Session<'_>, leader: election::LeaderKey) -> Result<()
 
 /// Proclaims 50 values, each after an observer has seen the one before.
 async fn observe(session: &Session<'_>, number: u64) -> Result<()> {
-    let (leader, seen) = (campaign(session, "observed", number).await?, Notify::new());
+    let leader = campaign(session, "observed", number).await?;
+    let seen = Notify::new();
     let request = election::LeaderRequest { name: leader.name.clone() };
     let observer = receive(session, Method::Observe, request, |response: election::LeaderResponse| {
         if response.kv.is_some_and(|kv| kv.key.starts_with(b"observed/")) {

@@ -61,7 +61,8 @@ fn json() -> Vec<Row> {
         row("put", 200, async move |s, n| post(s, "kv/put", pair(n), "\"revision\"", 1).await),
         row("put.100k", 50, async move |s, _| post(s, "kv/put", object.clone(), "\"revision\"", 1).await),
         row("txn", 200, async move |s, n| {
-            let (put, get) = (pair(n), key(s, n));
+            let put = pair(n);
+            let get = key(s, n);
             let body = format!(r#"{{"success":[{{"request_put":{put}}},{{"request_range":{get}}}]}}"#);
             post(s, "kv/txn", body, KEY, 1).await
         }),
@@ -70,8 +71,8 @@ fn json() -> Vec<Row> {
             .after(async |s, _| grant(s, 1).await),
         row("status", 500, async |s, _| post(s, "maintenance/status", "{}", "\"leader\"", 1).await),
         row("watch.replay", 10, async |s, _| {
-            let (mut body, mut seen) =
-                (send(s, "POST", "/v3/watch", replay(s).into(), false).await?, Vec::new());
+            let mut body = send(s, "POST", "/v3/watch", replay(s).into(), false).await?;
+            let mut seen = Vec::new();
             while !seen.ends_with(b"\n") || occurrences(&seen, KEY) < s.set.keys {
                 let frame = body.frame().await.context("the watch has ended")??;
                 seen.extend_from_slice(&frame.into_data().unwrap_or_default());
@@ -267,7 +268,8 @@ struct Socket(WebSocket<TcpStream>);
 
 impl Socket {
     fn open(session: &Session<'_>, path: &str) -> Result<Self> {
-        let (address, mut head) = (session.address, Vec::new());
+        let address = session.address;
+        let mut head = Vec::new();
         let mut stream = TcpStream::connect(address)?;
         stream.set_nodelay(true)?;
         stream.set_read_timeout(Some(READ_TIMEOUT))?;

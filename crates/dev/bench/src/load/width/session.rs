@@ -114,8 +114,8 @@ pub(super) fn occurrences(output: &[u8], text: &str) -> u64 {
 
 /// Fails unless a text occurs in an output at least this often.
 pub(super) fn contains(output: &[u8], text: &str, times: u64) -> Result<()> {
-    let (found, start) =
-        (occurrences(output, text), String::from_utf8_lossy(&output[..output.len().min(200)]));
+    let found = occurrences(output, text);
+    let start = String::from_utf8_lossy(&output[..output.len().min(200)]);
     ensure!(found >= times, "{text:?} occurs {found} times instead of {times} in {start:?}");
     Ok(())
 }

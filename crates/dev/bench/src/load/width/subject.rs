@@ -56,8 +56,8 @@ impl<'a> Subject<'a> {
         }
         let was_stopped = self.server.pid().is_none();
         self.server.start_again().await?;
-        let (mut session, port) =
-            (Session::new(&self.server, self.set, self.loaded.clone())?, ReservedPort::new()?);
+        let mut session = Session::new(&self.server, self.set, self.loaded.clone())?;
+        let port = ReservedPort::new()?;
         let proxy = match row.cost {
             Cost::Proxy(command) => Some(self.start_proxy(command, &port, &mut session).await?),
             _ => None,

@@ -189,7 +189,8 @@ async fn save(session: &Session<'_>) -> Result<()> {
 async fn follow(session: &Session<'_>, line: &str, text: &str, times: u64) -> Result<Child> {
     let mut child = command(session, Tool::Ctl, line)?.spawn()?;
     let mut stdout = child.stdout.take().context("no output")?;
-    let (mut unread, mut found) = (Vec::with_capacity(1 << 17), 0);
+    let mut unread = Vec::with_capacity(1 << 17);
+    let mut found = 0;
     while found < times {
         ensure!(
             stdout.read_buf(&mut unread).await? > 0,

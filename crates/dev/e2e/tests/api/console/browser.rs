@@ -284,11 +284,13 @@ impl Browser {
     /// Sends a request to the driver, which keeps connections open after the response.
     async fn send(&self, method: &str, path: &str, body: &Value) -> Result<Value, String> {
         let body = if method == "GET" { String::new() } else { body.to_string() };
-        let (address, length) = (&self.address, body.len());
+        let address = &self.address;
+        let length = body.len();
         let head = format!("{method} {path} HTTP/1.1\r\nHost: {address}\r\nContent-Length: {length}\r\n\r\n");
         let mut socket = TcpStream::connect(address).await.unwrap();
         socket.write_all(format!("{head}{body}").as_bytes()).await.unwrap();
-        let (mut socket, mut length) = (BufReader::new(socket), 0);
+        let mut socket = BufReader::new(socket);
+        let mut length = 0;
         loop {
             let mut line = String::new();
             socket.read_line(&mut line).await.unwrap();

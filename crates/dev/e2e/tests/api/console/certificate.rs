@@ -44,7 +44,8 @@ fn the_certificate_logs_its_user_in_but_not_for_other_sites() {
         let made = script.args(["-c", CERTIFICATES]).arg(make_certs).current_dir(&home).output().unwrap();
         assert!(made.status.success(), "run `scripts/prepare tests`: {made:?}");
         let [port, peer] = [(); 2].map(|()| free_port());
-        let (url, peer) = (format!("https://127.0.0.1:{port}"), format!("http://127.0.0.1:{peer}"));
+        let url = format!("https://127.0.0.1:{port}");
+        let peer = format!("http://127.0.0.1:{peer}");
         let flags = format!(
             "--console --client-cert-auth --cert-file=etcd.crt --key-file=etcd.key --trusted-ca-file=ca.crt \
              --bcrypt-cost=4 --listen-client-urls={url} --advertise-client-urls={url} --listen-peer-urls={peer} \

@@ -21,7 +21,8 @@ fn failed_members_and_a_lost_quorum_are_explained() {
         let [clients, peers] =
             [(); 2].map(|()| [(); 3].map(|()| format!("http://127.0.0.1:{}", free_port())));
         let launch = |number: usize| {
-            let (client, peer) = (&clients[number], &peers[number]);
+            let client = &clients[number];
+            let peer = &peers[number];
             Running::new(Command::new(&programs().server).current_dir(place.path()).args([
                 "--console".to_owned(),
                 format!("--name=m{number}"),

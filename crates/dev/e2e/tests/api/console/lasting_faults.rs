@@ -68,7 +68,8 @@ fn a_member_that_is_behind_or_has_no_vote_does_not_count() {
         }
         cluster.launch_all().await;
         let leader = cluster.leader().await;
-        let (follower, third) = ((leader + 1) % 3, (leader + 2) % 3);
+        let follower = (leader + 1) % 3;
+        let third = (leader + 2) % 3;
         let page = Browser::open(&cluster[follower], "").await;
         page.sees("Health\nhealthy\nSurvives\n1 failure").await;
 

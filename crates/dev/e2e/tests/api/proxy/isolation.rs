@@ -182,7 +182,8 @@ fn a_client_may_send_30_000_renewals_at_once() {
                 _ => {}
             }
         }
-        let (mut rest, mut alive) = (&data[..], BTreeSet::new());
+        let mut rest = &data[..];
+        let mut alive = BTreeSet::new();
         for id in 1..=COUNT {
             let message;
             (message, rest) = rest[5..].split_at(rest[4].into());

@@ -54,7 +54,8 @@ impl Attempt {
     /// for several reasons, so a single missing check would not show. Therefore most attempts are either
     /// permitted or lack a single permission.
     pub(crate) fn any(source: &mut Source, since: i64, lacks: impl Fn(&Self) -> Vec<Lack>) -> Self {
-        let (kind, wanted) = (source.below(30), one_of(source, &WANTED));
+        let kind = source.below(30);
+        let wanted = one_of(source, &WANTED);
         let mut attempt = Self::of(kind, source, since);
         for _ in 0..DRAWS {
             if lacks(&attempt) == wanted {

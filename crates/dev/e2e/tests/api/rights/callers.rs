@@ -156,7 +156,8 @@ each_target! {
     /// Changing a password invalidates the tokens of the user.
     async fn changing_a_password_invalidates_tokens(member) {
         let [_, ann, root] = with_ann(&member).await;
-        let (name, password) = ("ann".to_owned(), "another".to_owned());
+        let name = "ann".to_owned();
+        let password = "another".to_owned();
         let request = pb::AuthUserChangePasswordRequest { name, password, ..Default::default() };
         root.auth().user_change_password(request).await.unwrap();
         let status = ann.kv().range(e2e::get("k")).await.unwrap_err();

@@ -138,7 +138,8 @@ fn the_history_is_bounded_by_default() {
         // The history from before the start counts. Five writes are an eighth of the quota.
         for more in [0, 15] {
             indexes.extend(write(&member, more).await);
-            let (old, kept) = (indexes[indexes.len() - 11], indexes[indexes.len() - 4]);
+            let old = indexes[indexes.len() - 11];
+            let kept = indexes[indexes.len() - 4];
             eventually("old writes are compacted", async || is_compacted(&member, old).await.then_some(()))
                 .await;
             let (refused, error) = ask(&member, "GET", &format!("/a?wait=true&waitIndex={old}"), "").await;

@@ -57,7 +57,8 @@ fn endpoints_of_separate_clusters_fail_and_two_urls_of_one_member_pass() {
 fn a_standby_passes_beside_its_source_until_it_loses_it() {
     run_alone(async {
         for target in [Target::Binary, Target::Real] {
-            let (mut source, mut standby) = (Member::start(target).await, Member::stopped(Target::Binary));
+            let mut source = Member::start(target).await;
+            let mut standby = Member::stopped(Target::Binary);
             standby.add_flags([format!("--standby-of={}", source.client_url())]);
             standby.launch().await;
             for order in [[&source, &standby], [&standby, &source]] {
@@ -128,7 +129,8 @@ fn a_diverged_member_of_etcd_is_named() {
 fn a_proxy_that_lists_itself_passes() {
     run_alone(async {
         for target in [Target::Binary, Target::Real] {
-            let (member, address) = (Member::start(target).await, format!("127.0.0.1:{}", free_port()));
+            let member = Member::start(target).await;
+            let address = format!("127.0.0.1:{}", free_port());
             let flags = [
                 ("endpoints", member.client_url()),
                 ("listen-addr", &address),
@@ -201,7 +203,8 @@ fn each_botched_renewal_is_named_until_it_is_repaired() {
         let [clients, peers] =
             [(); 2].map(|()| [1, 2].map(|host| format!("https://127.0.0.{host}:{}", free_port())));
         let _members = [(0, "a"), (1, "b")].map(|(at, name)| {
-            let (client, peer) = (&clients[at], &peers[at]);
+            let client = &clients[at];
+            let peer = &peers[at];
             let flags = format!(
                 "--name={name} --listen-client-urls={client} --advertise-client-urls={client} --listen-peer-urls={peer} \
                  --initial-advertise-peer-urls={peer} --initial-cluster=a={},b={} --election-timeout=3000 \
@@ -255,8 +258,8 @@ fn each_botched_renewal_is_named_until_it_is_repaired() {
 #[test]
 fn a_password_for_tls_endpoints_goes_to_no_plain_url() {
     run_alone(async {
-        let (mut member, secure) =
-            (Member::stopped(Target::Binary), format!("https://127.0.0.1:{}", free_port()));
+        let mut member = Member::stopped(Target::Binary);
+        let secure = format!("https://127.0.0.1:{}", free_port());
         let urls = format!("--listen-client-urls={},{secure}", member.client_url());
         member.add_flags([urls, "--auto-tls".to_owned()]);
         member.launch().await;

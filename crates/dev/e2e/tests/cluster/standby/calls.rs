@@ -30,7 +30,8 @@ async fn responses(member: &Member) -> Vec<String> {
             ));
         }};
     }
-    let (mut kv, mut leases) = (member.kv(), member.lease());
+    let mut kv = member.kv();
+    let mut leases = member.lease();
     for value in ["1", "2"] {
         note!(kv.put(pb::PutRequest { prev_kv: true, ..put("a", value) }));
         note!(kv.range(get("a")));
@@ -101,7 +102,8 @@ async fn a_standby_checks_permissions_and_takes_users_from_its_source(target: Ta
     let lease = succeeds(&admin, "lease grant 900").await.split(' ').nth(1).unwrap().to_owned();
     succeeds(&admin, &format!("put y 1 --lease={lease}")).await;
     let follow = format!("standby follow {}", source.client_url());
-    let (revoke, attach) = (format!("lease revoke {lease}"), format!("put a 2 --lease={lease}"));
+    let revoke = format!("lease revoke {lease}");
+    let attach = format!("put a 2 --lease={lease}");
     for line in [
         "put z 2",
         "get z",
@@ -198,8 +200,8 @@ async fn foreign_tokens_and_a_refused_password_get_clear_errors(target: Target) 
         ..Default::default()
     };
     Session::with_token(&source, &foreign).auth().user_change_password(change).await.unwrap();
-    let (reason, root) =
-        ("refuses the credentials of the standby", Shell::ours(&standby).with(&["--user=root:secret"]));
+    let reason = "refuses the credentials of the standby";
+    let root = Shell::ours(&standby).with(&["--user=root:secret"]);
     health_says(&standby, reason).await;
     assert!(succeeds(&root, "standby status").await.contains(reason));
     for line in ["put k 2", "get k", "lease list"] {

@@ -29,7 +29,8 @@ async fn becomes_fenced(source: &Member) {
 
 /// Waits until a primary alerts with this warning.
 async fn alerts(primary: &Member, warning: &str) {
-    let (ctl, line) = (Shell::ours(primary), format!("warning: {warning}"));
+    let ctl = Shell::ours(primary);
+    let line = format!("warning: {warning}");
     eventually(warning, async || succeeds(&ctl, "standby status").await.contains(&line).then_some(())).await;
     reaches(primary, "etcd_rs_standby_fence_breached", "1").await;
 }
@@ -37,7 +38,8 @@ async fn alerts(primary: &Member, warning: &str) {
 /// Regression: both took writes without an alert. Before 3.6, each one's fence also kept the other from fencing etcd again.
 async fn two_promoted_standbys_both_alert(target: Target) {
     let source = Member::start(target).await;
-    let (first, second) = (standby_of(&source, &[]).await, standby_of(&source, &[]).await);
+    let first = standby_of(&source, &[]).await;
+    let second = standby_of(&source, &[]).await;
     succeeds(&Shell::ours(&first), "standby promote --ignore-watchers").await;
     succeeds(&Shell::ours(&second), "standby promote --force").await;
     for primary in [&first, &second] {
@@ -216,7 +218,8 @@ fn the_guard_skips_the_urls_of_its_own_cluster() {
     e2e::run_alone(async {
         let mut source = Member::start(Target::Binary).await;
         let other = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let (url, other_address) = (source.client_url().to_owned(), other.local_addr().unwrap());
+        let url = source.client_url().to_owned();
+        let other_address = other.local_addr().unwrap();
         // The guard dials the URLs in turn, so the second one counts its rounds.
         let (dialed, mut rounds) = tokio::sync::watch::channel(0);
         tokio::spawn(async move {
@@ -234,7 +237,8 @@ fn the_guard_skips_the_urls_of_its_own_cluster() {
         standby.launch().await;
         logs(&standby, "a URL of the old source leads to this cluster").await;
         let status = r#"grpc_server_started_total{grpc_method="Status",grpc_service="etcdserverpb.Maintenance",grpc_type="unary"}"#;
-        let (calls, round) = (metric(&standby, status).await.unwrap(), *rounds.borrow());
+        let calls = metric(&standby, status).await.unwrap();
+        let round = *rounds.borrow();
         rounds.wait_for(|count| *count > round + 2).await.unwrap();
         assert_eq!(metric(&standby, status).await.unwrap(), calls);
     });

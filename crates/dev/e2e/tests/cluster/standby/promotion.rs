@@ -74,7 +74,8 @@ fn two_clusters_of_etcd_rs_swap_their_roles() {
         let mut watchers = [watch(&first).await, watch(&second).await];
         let mut revision = 1;
         for (old, new) in [(&first, &second), (&second, &first), (&first, &second)] {
-            let (at_old, at_new) = (Shell::ours(old), Shell::ours(new));
+            let at_old = Shell::ours(old);
+            let at_new = Shell::ours(new);
             let follow = format!("standby follow {}", new.client_url());
             fails(&at_old, &follow, "fence it first").await;
             assert_eq!(
@@ -123,7 +124,8 @@ fn a_superseded_cluster_does_not_hand_its_role_back() {
 fn a_second_standby_of_an_etcd_notices_the_promotion() {
     e2e::run_alone(async {
         let source = Member::start(Target::Real).await;
-        let (first, second) = (standby_of(&source, &[]).await, standby_of(&source, &[]).await);
+        let first = standby_of(&source, &[]).await;
+        let second = standby_of(&source, &[]).await;
         succeeds(&Shell::ours(&first), "standby promote --ignore-watchers").await;
         first.put("k", "1").await;
         let ctl = Shell::ours(&second);

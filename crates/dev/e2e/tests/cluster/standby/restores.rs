@@ -86,7 +86,8 @@ fn keys_that_a_rolled_back_source_lacks_survive() {
         source.put("untouched", "1").await;
         source.put("rewritten", "old").await;
         source.stop("TERM").await;
-        let (data, volume) = (source.data_dir(), source.scratch().join("volume"));
+        let data = source.data_dir();
+        let volume = source.scratch().join("volume");
         assert!(Command::new("cp").arg("-a").args([&data, &volume]).status().unwrap().success());
         source.launch().await;
         let mut standby = standby_of(&source, &[]).await;

@@ -37,7 +37,8 @@ async fn users_need_little_room_and_old_users_end_the_forwarding(target: Target)
         succeeds(&admin, line).await;
     }
     let cluster = small_standby(&source, &["--standby-user=root:secret"]).await;
-    let (standby, disk) = (&cluster[0], cluster.small_disk());
+    let standby = &cluster[0];
+    let disk = cluster.small_disk();
     let [root, bob] = ["root:secret", "bob:pw"].map(|user| Shell::ours(standby).with(&["--user", user]));
 
     disk.fill_but(8 << 20);

@@ -115,7 +115,8 @@ fn clients_go_on_while_a_cluster_moves_from_etcd_and_back() {
         old.lease().lease_grant(pb::LeaseGrantRequest { id: LEASE, ttl: 900 }).await.unwrap();
 
         let standby = Box::pin(start_standby(&urls.join(","), &certificates)).await;
-        let (ctl, new) = (Shell::ours(&standby[1]).with(&ROOT), standby.session(2));
+        let ctl = Shell::ours(&standby[1]).with(&ROOT);
+        let new = standby.session(2);
         let lock = LockRequest { name: "lock".into(), lease: LEASE };
         let held = new.locks().lock(lock).await.unwrap().into_inner().key;
         let is_held = async |session: &Session| {

@@ -19,7 +19,8 @@ fn no_message_shows_a_secret() {
         Session::anonymous(&source).enable(MARKER).await;
         let user = format!("--user=root:{MARKER}");
         let standby = standby_of(&source, &[&format!("--standby-user=root:{MARKER}")]).await;
-        let (ctl, mut shown) = (Shell::ours(&standby).with(&[&user]), String::new());
+        let ctl = Shell::ours(&standby).with(&[&user]);
+        let mut shown = String::new();
         for url in
             ["http://root:SECRET@a:1", "http://root:SECRET,b@a:1", "http://root:SECRET", "a:1?token=SECRET"]
         {

@@ -85,7 +85,8 @@ fn an_object_with_an_odd_name_is_ignored() {
 /// Runs a command that must fail for a cause, and shows the marker neither as text nor as bytes.
 fn hides_the_marker(backup: &Backup, line: &str, cause: &str) {
     let said = backup.ask(line);
-    let (text, bytes) = (format!("{}{}", said.out, said.err), format!("{:?}", MARKER.as_bytes()));
+    let text = format!("{}{}", said.out, said.err);
+    let bytes = format!("{:?}", MARKER.as_bytes());
     assert!(said.code != Some(0) && text.contains(cause), "{line}: {text}");
     assert!(!text.contains(MARKER) && !text.contains(bytes.trim_matches(['[', ']'])), "{line}: {text}");
 }
@@ -123,7 +124,8 @@ fn no_error_shows_a_secret() {
 
         let account =
             r#"{"client_email":"","private_key_id":"","private_key":"-----BEGIN PRIVATE KEY----- @ -"}"#;
-        let (usual, file) = (backup.variables.clone(), backup.path("account.json").display().to_string());
+        let usual = backup.variables.clone();
+        let file = backup.path("account.json").display().to_string();
         fs::write(&file, format!(r#"{{"type":"{MARKER}"}}"#)).unwrap();
         for (name, value) in [
             ("AWS_ENDPOINT_URL", "http://id:@host"),

@@ -226,7 +226,8 @@ fn a_time_after_the_end_of_the_backup_is_refused() {
         member.put("p/saved", "1").await;
         let running = backup.begin(&member, "").await;
         let newest = || backup.json("export @ out.db")["point"]["time"].as_str().unwrap().to_owned();
-        let (revision, before) = (member.revision().await, newest());
+        let revision = member.revision().await;
+        let before = newest();
         backup.finish(running, &member).await;
         // A stop also saves the observations of an idle cluster.
         let end = newest();

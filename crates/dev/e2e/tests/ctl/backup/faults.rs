@@ -30,7 +30,8 @@ fn a_chain_goes_on_when_the_followed_leader_is_killed() {
 /// The delete is larger than a response may be, so its revision comes in fragments.
 async fn two_processes_save_a_large_revision(member: Member) {
     let backup = Backup::of(Shell::ours(&member));
-    let (first, second) = (backup.begin(&member, "").await, backup.start(""));
+    let first = backup.begin(&member, "").await;
+    let second = backup.start("");
     logs(&second, "following");
     for number in 0..6 {
         member.put(&format!("large/{number}{}", "k".repeat(500_000)), "").await;

@@ -12,7 +12,8 @@ async fn ages(address: &str) {
 }
 
 async fn a_fenced_source_is_not_followed(member: Member) {
-    let (backup, address) = (Backup::of(Shell::ours(&member)), format!("127.0.0.1:{}", free_port()));
+    let backup = Backup::of(Shell::ours(&member));
+    let address = format!("127.0.0.1:{}", free_port());
     let running = backup.begin(&member, &format!("--listen-metrics {address}")).await;
     fence(&member, AlarmAction::Activate).await;
     ages(&address).await;
@@ -74,7 +75,8 @@ fn a_broken_chain_is_not_continued() {
 #[test]
 fn the_age_of_an_idle_source_rises_without_the_store() {
     run(Target::Binary, async |member| {
-        let (backup, address) = (Backup::of(Shell::ours(&member)), format!("127.0.0.1:{}", free_port()));
+        let backup = Backup::of(Shell::ours(&member));
+        let address = format!("127.0.0.1:{}", free_port());
         let _running = backup.begin(&member, &format!("--listen-metrics {address}")).await;
         eventually("a file in place of the store", async || {
             fs::remove_dir_all(backup.path("store")).and_then(|()| fs::write(backup.path("store"), "")).ok()

@@ -86,7 +86,8 @@ impl Model {
 
     async fn write(&mut self) {
         for _ in 0..=self.below(3) {
-            let (key, value) = (self.below(4).to_string(), self.below(1 << 30).to_string());
+            let key = self.below(4).to_string();
+            let value = self.below(1 << 30).to_string();
             self.member.put(&key, &value).await;
             self.history.insert(state(&self.member).await);
         }
@@ -108,7 +109,8 @@ impl Model {
             Event::Copy | Event::Restore | Event::Wipe => {
                 self.member.stop("TERM").await;
                 self.ended.push(self.history.clone());
-                let (data, aside) = (self.member.data_dir(), self.backup.path("copy"));
+                let data = self.member.data_dir();
+                let aside = self.backup.path("copy");
                 match event {
                     Event::Copy => {
                         copy(&data, &aside);
@@ -196,7 +198,8 @@ fn each_claimed_point_exports_with_the_hash_of_the_source() {
         }
         let mut events = EVENTS.repeat(2);
         while !events.is_empty() {
-            let (index, host) = (model.below(events.len()), model.below(2));
+            let index = model.below(events.len());
+            let host = model.below(2);
             let event = events.swap_remove(index);
             println!("{event:?} at host {host}, after {:?}", model.history.last());
             model.apply(event, host).await;

@@ -61,12 +61,14 @@ fn beside(backup: &Backup, member: &Member) -> Backup {
 #[test]
 fn a_copy_keeps_the_points_of_production() {
     run(Target::Binary, async |production| {
-        let (backup, copy) = (Backup::of(Shell::ours(&production)), Member::start(Target::Binary).await);
+        let backup = Backup::of(Shell::ours(&production));
+        let copy = Member::start(Target::Binary).await;
         let running = backup.begin(&production, "--retention 30d --snapshot-interval 100ms").await;
         (0..2).for_each(|_| drop(logs(&running, "saved a snapshot")));
         drop(running);
         // Production is silent at first, as if a restore had replaced it.
-        let (points, staging) = (backup.objects("snapshot"), beside(&backup, &copy));
+        let points = backup.objects("snapshot");
+        let staging = beside(&backup, &copy);
         let copying = staging.start("--retention 1ms --snapshot-interval 100ms");
         (0..2).for_each(|_| drop(logs(&copying, "old objects")));
         assert!(points.iter().all(|point| point.exists()));
@@ -232,7 +234,8 @@ fn an_interrupted_backup_does_not_continue_its_chain_behind_a_successor() {
 #[test]
 fn a_promoted_standby_keeps_the_location_of_its_source() {
     run(Target::Binary, async |source| {
-        let (backup, mut standby) = (Backup::of(Shell::ours(&source)), Member::stopped(Target::Binary));
+        let backup = Backup::of(Shell::ours(&source));
+        let mut standby = Member::stopped(Target::Binary);
         standby.add_flags([format!("--standby-of={}", source.client_url())]);
         standby.launch().await;
         drop(backup.begin(&source, "").await);
@@ -288,12 +291,14 @@ fn only_unencrypted_chains_are_closed_to_other_users() {
 #[test]
 fn the_points_of_a_replaced_cluster_expire() {
     run(Target::Binary, async |old| {
-        let (backup, new) = (Backup::of(Shell::ours(&old)), Member::start(Target::Binary).await);
+        let backup = Backup::of(Shell::ours(&old));
+        let new = Member::start(Target::Binary).await;
         let flags = "--retention 3s --snapshot-interval 100ms";
         let running = backup.begin(&old, flags).await;
         (0..2).for_each(|_| drop(logs(&running, "saved a snapshot")));
         drop(running);
-        let (points, successor) = (backup.objects("snapshot"), beside(&backup, &new));
+        let points = backup.objects("snapshot");
+        let successor = beside(&backup, &new);
         let _running = successor.start(flags);
         let left = || points.iter().filter(|point| point.exists()).count();
         eventually("the expiry of all but the last state", async || (left() == 1).then_some(())).await;

@@ -108,7 +108,8 @@ fn a_directory_of_init_keeps_its_secrets_and_edits_when_a_member_is_added() {
         let read = |file: &str| fs::read_to_string(dir.join(file)).unwrap();
         let secrets =
             ["authorities/ca.key", "authorities/peer-ca.key", "root/root-password", "root/backup.key"];
-        let (before, settings) = (secrets.map(read), ["node1/etcd-rs.env", "node2/etcd-rs.env"]);
+        let before = secrets.map(read);
+        let settings = ["node1/etcd-rs.env", "node2/etcd-rs.env"];
         let settings_before = settings.map(read);
         let added =
             Command::new(&programs().utl).arg("init").arg(&dir).arg("node4=192.0.2.4").output().unwrap();

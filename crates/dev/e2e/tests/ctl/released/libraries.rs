@@ -21,7 +21,8 @@ pub(crate) async fn write_db(dir: &Path) -> Result<Db> {
         db.put(format!("{half}/changed"), compressible()).await?;
         db.put(format!("{half}/deleted"), "gone").await?;
         db.delete(format!("{half}/deleted")).await?;
-        let (key, lease) = (format!("{half}/leased"), db.grant(Duration::from_secs(100_000)).await?);
+        let key = format!("{half}/leased");
+        let lease = db.grant(Duration::from_secs(100_000)).await?;
         db.transact(move |txn| txn.put_leased(key, "value", lease)).await?;
         anyhow::Ok(db)
     };

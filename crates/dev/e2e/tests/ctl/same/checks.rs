@@ -59,7 +59,8 @@ fn datascale_prints_the_same_with_a_real_member() {
 /// Interrupts a check after its first put. Returns the exit code, the output and the number of remaining
 /// keys.
 async fn interrupted(member: &Member, shell: Shell, name: &str) -> (Option<i32>, Vec<String>, i64) {
-    let (prefix, end) = (format!("{name}/"), format!("{name}0"));
+    let prefix = format!("{name}/");
+    let end = format!("{name}0");
     let keys = async || member.range(range(&prefix, &end)).await.count;
     let check = shell.start(&["check", "perf", "--prefix", prefix.as_str()]);
     eventually("the first keys", async || (keys().await > 0).then_some(())).await;

@@ -59,7 +59,8 @@ fn further_labels_variables_and_volumes_change_nothing_immutable() {
             assert_eq!(new["spec"][field], old["spec"][field]);
         }
         let Some(pod) = new["spec"].get("template").filter(|_| !is_hook(&new)) else { continue };
-        let (labels, container) = (&pod["metadata"]["labels"], &pod["spec"]["containers"][0]);
+        let labels = &pod["metadata"]["labels"];
+        let container = &pod["spec"]["containers"][0];
         assert_eq!([&labels["team"], &labels["tier"]], ["a", "db"]);
         for list in [&container["env"], &container["volumeMounts"], &pod["spec"]["volumes"]] {
             assert!(list.as_array().unwrap().contains(&json!({ "name": "more" })), "{list}");
@@ -102,7 +103,8 @@ fn log_in(release: &Release, scheme: &str, password: &str) -> Option<String> {
 #[test]
 fn a_json_client_logs_in_with_the_password_of_the_secret() {
     run_alone(async {
-        let (mut release, values) = (Release::new(), "groups.voter.replicas=1");
+        let mut release = Release::new();
+        let values = "groups.voter.replicas=1";
         fs::create_dir(release.path("login")).unwrap();
         fs::write(release.path("login/password"), "first").unwrap();
         release.upgrade(&["auth.rootPasswordSecret=login", values]);

@@ -204,7 +204,8 @@ fn a_request_for_a_time_waits_if_the_last_saved_write_has_no_time() {
         // A backup that loses its source saves what it has. The write then has a time only if a poll came in between.
         loop {
             ctl(&release, VOTERS[0], "put color red").await;
-            let ([_, revision], before) = (position(&release).await, backup_metric(&release, failures).await);
+            let [_, revision] = position(&release).await;
+            let before = backup_metric(&release, failures).await;
             release.stop(VOTERS[0]);
             eventually("the last upload", async || {
                 let has_failed = backup_metric(&release, failures).await > before;

@@ -126,7 +126,8 @@ impl Release {
         let kept: &[&str] = if self.config.is_null() { &[] } else { &kept };
         let mut wanted = BTreeMap::new();
         for object in render(&[values, kept].concat()).unwrap() {
-            let (name, spec) = (text(&object["metadata"]["name"]), &object["spec"]);
+            let name = text(&object["metadata"]["name"]);
+            let spec = &object["spec"];
             let template = &spec["template"]["spec"];
             match text(&object["kind"]) {
                 "ConfigMap" => self.config = object["data"].clone(),

@@ -34,7 +34,8 @@ fn accepts(server: &Server, certificates: &Certificates, shown: &[String]) {
 
 #[tokio::test]
 async fn the_peer_port_accepts_only_members() {
-    let (certificates, strangers) = (Certificates::make(), Certificates::make());
+    let certificates = Certificates::make();
+    let strangers = Certificates::make();
     certificates.named("gone");
     certificates.named("guest");
     certificates.placed("elsewhere", "IP:192.0.2.1");
@@ -56,7 +57,8 @@ async fn the_peer_port_accepts_only_members() {
 /// Each of the two flags alone requires peer certificates. Without a CA file, the CAs of the system are used.
 #[tokio::test]
 async fn either_flag_requires_peer_certificates() {
-    let (certificates, strangers) = (Certificates::make(), Certificates::make());
+    let certificates = Certificates::make();
+    let strangers = Certificates::make();
     for missing in ["--peer-trusted-ca-file", "--peer-client-cert-auth"] {
         let mut flags = [certificates.client_side(), certificates.peer_side()].concat();
         flags.retain(|flag| !flag.starts_with(missing));
@@ -71,11 +73,13 @@ async fn either_flag_requires_peer_certificates() {
 
 #[tokio::test]
 async fn a_configuration_file_can_restrict_peers() {
-    let (certificates, strangers) = (Certificates::make(), Certificates::make());
+    let certificates = Certificates::make();
+    let strangers = Certificates::make();
     // This host name cannot be resolved, so the certificate is valid only if the address is not checked.
     certificates.placed("member", "DNS:member.example");
     let directory = TempDir::with_prefix("etcd-e2e-").unwrap();
-    let (port, peer) = (free_port(), format!("https://127.0.0.1:{}", free_port()));
+    let port = free_port();
+    let peer = format!("https://127.0.0.1:{}", free_port());
     let client = format!("https://127.0.0.1:{port}");
     let [ca, cert, key] = ["ca.crt", "etcd.crt", "etcd.key"].map(|name| certificates.path(name));
     let files = format!("cert-file: {cert}, key-file: {key}, trusted-ca-file: {ca}, client-cert-auth: true");
@@ -172,7 +176,8 @@ async fn replicate(members: [&Server; 3], flags: &[String], value: &str) {
 /// each half, so that the others must open new connections to it.
 #[tokio::test]
 async fn the_ca_can_be_replaced_without_downtime() {
-    let (old, new) = (Certificates::make(), Certificates::make());
+    let old = Certificates::make();
+    let new = Certificates::make();
     let hosts = [(); 3].map(|()| old.for_a_host());
     let flags = hosts.each_ref().map(|host| [old.client_side(), host.peer_side()].concat());
     let [mut a, mut b, c] = three(flags.each_ref().map(Vec::as_slice)).await;

@@ -79,12 +79,14 @@ fn values_in_an_incomplete_last_batch_are_ignored() {
     for earlier in [0, 1] {
         let dir = TempDir::new().unwrap();
         two_entries(dir.path(), true);
-        let (disk, end) = (RocksDisk::open(dir.path()).unwrap(), 2 + earlier);
+        let disk = RocksDisk::open(dir.path()).unwrap();
+        let end = 2 + earlier;
         for entry in entries(1, 2..end) {
             disk.write(&[DiskChange::Entry(&entry)]).unwrap();
         }
         let file = files(dir.path(), "log").pop().unwrap();
-        let (begin, mut last) = (intact_length(&file), entry(1, end));
+        let begin = intact_length(&file);
+        let mut last = entry(1, end);
         last.payload.data = Data((0..2000).flat_map(|n| imitation(&file, 5, n % 9)).collect());
         disk.write(&[DiskChange::Entry(&last)]).unwrap();
         disk.close();

@@ -8,7 +8,8 @@ const ENTRIES: u64 = 8;
 
 /// A log of a killed member with a batch for each entry. The first half is in table files.
 async fn killed(dir: &Path, entry_bytes: usize) -> PathBuf {
-    let (live, killed) = (dir.join("live"), dir.join("killed"));
+    let live = dir.join("live");
+    let killed = dir.join("killed");
     for (term, indexes) in [(1, 0..ENTRIES / 2), (2, ENTRIES / 2..ENTRIES)] {
         let mut opened = open(&live).unwrap();
         opened.log.save_vote(&Vote::new(term, 1)).await.unwrap();
@@ -36,7 +37,8 @@ fn found(dir: &Path) -> Option<(u64, u64)> {
 
 /// Lets `damage` change the file at every `step` bytes, and checks that `ends` entries remain at least.
 fn sweep(file: &Path, step: usize, ends: u64, damage: impl Fn(&mut Vec<u8>, usize)) {
-    let (intact, dir) = (fs::read(file).unwrap(), file.ancestors().nth(2).unwrap());
+    let intact = fs::read(file).unwrap();
+    let dir = file.ancestors().nth(2).unwrap();
     let mut refused = 0;
     for at in (0..intact_length(file)).step_by(step) {
         let mut bytes = intact.clone();
@@ -112,11 +114,13 @@ async fn each_write_ahead_log_of_a_released_version_is_needed() {
     options.set_recycle_log_file_num(3);
     let families = ["log", "meta"].map(|name| ColumnFamilyDescriptor::new(name, Options::default()));
     let db = DB::open_cf_descriptors(&options, dir.path().join("log"), families).unwrap();
-    let (log, meta) = (db.cf_handle("log").unwrap(), db.cf_handle("meta").unwrap());
+    let log = db.cf_handle("log").unwrap();
+    let meta = db.cf_handle("meta").unwrap();
     let identity = record::Identity { cluster: 1, member: 1, incarnation: 0 };
     db.put_cf(meta, "identity", prost::Message::encode_to_vec(&identity)).unwrap();
     for index in 0..3_u64 {
-        let (mut batch, mut record) = (WriteBatch::default(), Vec::new());
+        let mut batch = WriteBatch::default();
+        let mut record = Vec::new();
         record::encode_entry(&entry(index + 1, index), &mut record);
         batch.put_cf(meta, "vote", record::encode_vote(&Vote::new(index + 1, 1)));
         batch.put_cf(log, index.to_be_bytes(), record);
@@ -124,7 +128,8 @@ async fn each_write_ahead_log_of_a_released_version_is_needed() {
         db.flush_cf(log).unwrap();
     }
     drop(db);
-    let (config, state) = (Config::single(1, 1, dir.path()), Applied::default());
+    let config = Config::single(1, 1, dir.path());
+    let state = Applied::default();
     for file in &files(dir.path(), "log")[..3] {
         let intact = fs::read(file).unwrap();
         fs::remove_file(file).unwrap();

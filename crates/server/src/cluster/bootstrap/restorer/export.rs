@@ -78,12 +78,15 @@ async fn list_ranges(
         time: point.time,
         text: point.to_string(),
     };
-    let (time, store) = (requested_time(plan, now)?, Store::open(&plan.location)?);
+    let time = requested_time(plan, now)?;
+    let store = Store::open(&plan.location)?;
     let catalog = store.catalog().await?;
-    let (listed, mut ranges) = (catalog.ranges(), Vec::new());
+    let listed = catalog.ranges();
+    let mut ranges = Vec::new();
     let last_end = listed.iter().map(|range| range.to.time).filter(|end| Some(*end) < time).max();
     for Range { from, to, .. } in listed {
-        let (is_last, mut around) = (Some(to.time) == last_end, None);
+        let is_last = Some(to.time) == last_end;
+        let mut around = None;
         if let Some(time) = time.filter(|time| is_last || (from.time..to.time).contains(time)) {
             let backup = Backup::new(store.clone(), keys(config)?, PathBuf::new());
             around = match backup.observations_around(&catalog, from.chain, time).await {
@@ -141,7 +144,8 @@ async fn write_snapshot(
     now: Duration,
     directory: &Path,
 ) -> backup::Result<Exported> {
-    let (request, mut options) = (&plan.request, RestoreOptions::default());
+    let request = &plan.request;
+    let mut options = RestoreOptions::default();
     options.chain.clone_from(&request.chain);
     options.skip_hash_check = request.skip_hash_check;
     // A request compares the point with the members' data instead.
@@ -152,7 +156,8 @@ async fn write_snapshot(
     };
     let backup = Backup::new(Store::open(&plan.location)?, keys(config)?, directory.to_owned());
     let restored = backup.restore_with_syntax(&options, "@chain=CHAIN in the request").await?;
-    let (point, mut highest) = (restored.point(), restored.highest_revision());
+    let point = restored.point();
+    let mut highest = restored.highest_revision();
     if options.target == Target::Latest && options.chain.is_none() && highest > point.revision {
         check_newest(plan, point).await?;
     }

@@ -40,7 +40,8 @@ impl BackupGap {
         }
         let ends = || ranges.iter().map(|[_, to]| to).filter(|to| to.time < time);
         let starts = ranges.iter().map(|[from, _]| from).filter(|from| from.time > time);
-        let (before, after) = (ends().max_by_key(|to| to.time)?, starts.min_by_key(|from| from.time));
+        let before = ends().max_by_key(|to| to.time)?;
+        let after = starts.min_by_key(|from| from.time);
         if after
             .is_some_and(|after| (after.cluster, after.revision) == (before.cluster, before.timed_revision))
         {

@@ -183,7 +183,8 @@ fn choose_beginning<'p>(
     clusters: &[u64],
     holder: Option<&'p str>,
 ) -> Result<Beginning, RestoreObstacle<'p>> {
-    let (request, saved) = (facts.request, saved_number(clusters));
+    let request = facts.request;
+    let saved = saved_number(clusters);
     let needs_no_backup = clusters.is_empty() && (request.is_empty || facts.is_clone);
     let is_meant = request
         .cluster

@@ -104,7 +104,8 @@ impl SocketWriter {
     /// Counts the payload until the client has taken it.
     pub(super) async fn send(&self, opcode: OpCode, payload: &[u8], is_final: bool) -> io::Result<()> {
         let _unsent = self.memory.reserve(payload.len().min(COUNTED_BYTES_MAX));
-        let (header, mut encoded) = (FrameHeader { opcode, is_final, ..FrameHeader::default() }, Vec::new());
+        let header = FrameHeader { opcode, is_final, ..FrameHeader::default() };
+        let mut encoded = Vec::new();
         header.format(payload.len() as u64, &mut encoded).map_err(io::Error::other)?;
         let mut open = self.socket.lock().await;
         let Some(socket) = &mut *open else { return Ok(()) };

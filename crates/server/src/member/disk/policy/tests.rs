@@ -35,13 +35,18 @@ impl Script {
         if let Ok(id) = name.parse() {
             return self.set_peer(id, value);
         }
-        let (facts, number) = (&mut self.facts, value.parse::<u64>().unwrap());
-        let (bytes, is_set) = (number.saturating_mul(MIB), number > 0);
+        let facts = &mut self.facts;
+        let number = value.parse::<u64>().unwrap();
+        let bytes = number.saturating_mul(MIB);
+        let is_set = number > 0;
         match name {
             "reserve" => facts.reserve_max = bytes,
             "free" => facts.free = bytes,
             "free-for-log" => facts.free_for_log = Some(bytes),
-            "data" => (facts.state.total_bytes, facts.live) = (bytes, bytes),
+            "data" => {
+                facts.state.total_bytes = bytes;
+                facts.live = bytes;
+            }
             "live" => facts.live = bytes,
             "unflushed" => facts.state.unflushed_bytes = bytes,
             "unfinished" => facts.unfinished = bytes,
@@ -54,7 +59,8 @@ impl Script {
             "leader" => facts.is_leader = is_set,
             "absent-seconds" => facts.absence = is_set.then_some(Duration::from_secs(number)),
             "alarm" => {
-                (facts.has_alarm, facts.raisers) = (is_set, is_set.then_some(number).into_iter().collect());
+                facts.has_alarm = is_set;
+                facts.raisers = is_set.then_some(number).into_iter().collect();
             }
             "near-quota" => facts.is_near_quota = is_set,
             _ => panic!("unknown fact {name}"),

@@ -133,7 +133,8 @@ impl World {
     pub(super) fn run(seed: u64, bug: Option<Bug>) -> Result<BTreeSet<&'static str>, String> {
         let mut world = Self { random: seed, bug, ..Self::default() };
         let count = [1, 2, 3, 3, 3, 3, 4, 5][world.pick(8)];
-        (world.fault_rate, world.has_recalls) = ([3, 10, 25][world.pick(3)], world.chance(30));
+        world.fault_rate = [3, 10, 25][world.pick(3)];
+        world.has_recalls = world.chance(30);
         for _ in 0..count {
             let restart_at = Some(world.below(12));
             world.nodes.push(Node { is_running: true, restart_at, ..Node::default() });
@@ -263,7 +264,10 @@ impl World {
 
     fn crash(&mut self, number: usize) {
         let node = &mut self.nodes[number];
-        (node.parent, node.work, node.is_running, node.is_leader) = (None, None, false, false);
+        node.parent = None;
+        node.work = None;
+        node.is_running = false;
+        node.is_leader = false;
         self.processes[number] += 1;
     }
 
@@ -290,7 +294,8 @@ impl World {
             self.nodes[number].restart_at = Some(self.tick + 1);
             return;
         }
-        let (members, is_recalled) = (self.members(), self.has_recalls && self.is_faulty(70));
+        let members = self.members();
+        let is_recalled = self.has_recalls && self.is_faulty(70);
         let node = &mut self.nodes[number];
         let prepared = node.new.as_ref().map(|(prepared, _)| *prepared);
         node.restart_at = None;
@@ -357,11 +362,22 @@ impl World {
         match action {
             Action::Serve(failure) => {
                 self.paths.extend(failure.map(|_| "gave up"));
-                (node.work, node.is_running) = (None, true);
+                node.work = None;
+                node.is_running = true;
             }
-            Action::Call => (node.is_running, node.is_leader) = (false, false),
-            Action::Stop => (node.is_running, node.is_leader, node.work) = (false, false, Some(action)),
-            Action::Convert(_) => (node.new, node.work) = (None, Some(action)),
+            Action::Call => {
+                node.is_running = false;
+                node.is_leader = false;
+            }
+            Action::Stop => {
+                node.is_running = false;
+                node.is_leader = false;
+                node.work = Some(action);
+            }
+            Action::Convert(_) => {
+                node.new = None;
+                node.work = Some(action);
+            }
             Action::Swap => {
                 self.paths.extend((parent.status().stage == Stage::Following).then_some("followed"));
                 node.place = Place::Swapped;
@@ -382,7 +398,8 @@ impl World {
     }
 
     fn work(&mut self, number: usize) {
-        let (members, fails) = (self.members(), self.is_faulty(2));
+        let members = self.members();
+        let fails = self.is_faulty(2);
         let node = &mut self.nodes[number];
         let parent = node.parent.as_mut().unwrap();
         match node.work.take() {
@@ -411,7 +428,8 @@ impl World {
         let own = self.nodes[number].parent.as_ref().unwrap().status().clone();
         let source = &self.nodes[usize::try_from(plan.source).unwrap() - 1];
         let is_offered = source.parent.as_ref().is_some_and(|parent| parent.status().is_in(own.attempt));
-        let (log, node) = (source.old.log.clone(), &mut self.nodes[number]);
+        let log = source.old.log.clone();
+        let node = &mut self.nodes[number];
         if !is_offered {
             node.work = Some(Action::Convert(plan));
             return;
@@ -434,7 +452,8 @@ impl World {
     }
 
     fn deliver(&mut self, mut message: Message) {
-        let (now, number) = (self.now(), if message.answer.is_some() { message.from } else { message.to });
+        let now = self.now();
+        let number = if message.answer.is_some() { message.from } else { message.to };
         let node = &mut self.nodes[number];
         if node.paused_until > self.tick {
             return self.messages.entry(node.paused_until).or_default().push(message);
@@ -460,7 +479,8 @@ impl World {
 
     /// The running members of the same store that a member reaches in this tick, including itself.
     fn reached(&mut self, number: usize) -> Vec<usize> {
-        let (attempt, count) = (self.nodes[number].data().attempt, self.nodes.len());
+        let attempt = self.nodes[number].data().attempt;
+        let count = self.nodes.len();
         let reaches = |other: &usize| {
             let is_linked = self.is_linked(number, *other) && (*other == number || !self.is_faulty(25));
             let node = &mut self.nodes[*other];
@@ -494,7 +514,8 @@ impl World {
         if !self.nodes[number].is_leader {
             return Ok(());
         }
-        let (reached, term) = (self.reached(number), self.nodes[number].data().term);
+        let reached = self.reached(number);
+        let term = self.nodes[number].data().term;
         if reached.iter().any(|other| self.nodes[*other].data().term > term) {
             self.nodes[number].is_leader = false;
             return Ok(());
@@ -527,7 +548,8 @@ impl World {
         if leader.log.get(..log.len()).is_none_or(|kept| kept.last() != log.last()) {
             return Err("an acknowledged write is lost".to_owned());
         }
-        (self.acknowledged, self.last_commit) = ((leader.log, leader.attempt), self.tick);
+        self.acknowledged = (leader.log, leader.attempt);
+        self.last_commit = self.tick;
         Ok(())
     }
 }

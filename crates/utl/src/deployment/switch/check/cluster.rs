@@ -62,7 +62,8 @@ pub(super) async fn examine(
         }
     };
     let get = async |path| http::get(&url, path, &client).await.unwrap_or_default();
-    let (health, scrape) = (get("/health").await, Scrape::parse(&get("/metrics").await));
+    let health = get("/health").await;
+    let scrape = Scrape::parse(&get("/metrics").await);
     let says_true =
         |page: &str| serde_json::from_str::<Value>(page).is_ok_and(|json| json["health"] == "true");
     report.is_full = health.contains("NOSPACE") && says_true(&get("/health?exclude=NOSPACE").await);
@@ -204,7 +205,8 @@ fn judge(
 ) {
     let url = member.peer_urls.join(",");
     let name = if member.name.is_empty() { &url } else { &member.name };
-    let (is_own, is_alone) = (member.id == report.member.own.id, report.member.members.len() == 1);
+    let is_own = member.id == report.member.own.id;
+    let is_alone = report.member.members.len() == 1;
     match (state, metrics.value(COMMITTED)) {
         _ if member.is_learner => {
             report.add(Problem, "members", format!("{name} is a learner"), "Promote or remove it.");

@@ -52,7 +52,8 @@ pub(super) fn examine(
     }
     let unit_limit =
         ["MemoryMax", "MemoryLimit"].iter().filter_map(|name| unit?.property(name).parse().ok()).min();
-    let (limit, needed) = (host_memory().into_iter().chain(unit_limit).min(), BASE_BYTES + keys * KEY_BYTES);
+    let limit = host_memory().into_iter().chain(unit_limit).min();
+    let needed = BASE_BYTES + keys * KEY_BYTES;
     if let Some(limit) = limit.filter(|limit| *limit < needed) {
         let text = format!("the member has {} of memory, but {keys} keys need {}", si(limit), si(needed));
         report.add(Problem, "memory", text, "Raise the unit's MemoryMax, or use a larger host.");

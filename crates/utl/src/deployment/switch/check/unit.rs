@@ -13,7 +13,8 @@ pub(super) fn examine(process: &MemberProcess, report: &mut Report) -> Option<Un
         report.add(Manual, "unit", "etcd is not the main process of a systemd unit", OTHER_WAYS);
         return None;
     };
-    let (name, etcd) = (&unit.name, unit.etcd_command());
+    let name = &unit.name;
+    let etcd = unit.etcd_command();
     if !etcd.path().canonicalize().is_ok_and(|path| path == process.binary) {
         report.add(Manual, "unit", format!("{name} starts etcd through a script"), OTHER_WAYS);
         return None;

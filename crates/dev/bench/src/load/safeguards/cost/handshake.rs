@@ -32,8 +32,10 @@ impl GridCell for HandshakeCell {
             // The members of a trial have no TLS.
             let product = Product::new("tls", &trial.flags.server)?;
             let server = Server::start(&product, 1, &trial.flags.out, Vec::new(), Setup::Tls).await?;
-            let (pid, target) = (server.pid().context("the member does not run")?, &server.targets()[0]);
-            let (before, mut second_hellos) = (cpu_clock(pid)?, 0);
+            let pid = server.pid().context("the member does not run")?;
+            let target = &server.targets()[0];
+            let before = cpu_clock(pid)?;
+            let mut second_hellos = 0;
             for _ in 0..HANDSHAKES {
                 second_hellos += u64::from(needs_second_hello(target).await?);
             }

@@ -40,7 +40,8 @@ impl<'a, 'b> CostMeter<'a, 'b> {
         }
         let pid = self.pid;
         timeout(STEP_TIMEOUT, idle(pid)).await.context("the member does not become idle")??;
-        let (before, mut memory) = (cpu_clock(pid)?, 0);
+        let before = cpu_clock(pid)?;
+        let mut memory = 0;
         let mut work = pin!(timeout(STEP_TIMEOUT, async {
             Box::pin(work).await?;
             idle(pid).await

@@ -135,9 +135,11 @@ impl Watchers {
 
     /// Connects. The requests are sent by [`receive`](Self::receive).
     pub(super) async fn open(shape: CostShape, prev_kv: bool, starts: &[WatchStart]) -> Result<Self> {
-        let (mut connections, mut watcher) = (Vec::new(), 0);
+        let mut connections = Vec::new();
+        let mut watcher = 0;
         for starts in starts.chunks(starts.len() / usize::try_from(shape.connections())?) {
-            let (mut streams, mut shared) = (Streams::connect(client_address(0)).await?, None);
+            let mut streams = Streams::connect(client_address(0)).await?;
+            let mut shared = None;
             for start in starts {
                 let create = messages::watch_with_previous(&prefix_text(shape.watched(watcher)));
                 let key = if shape.omitted(watcher) > 0 { shape.key(watcher) } else { create.key.clone() };
@@ -167,7 +169,8 @@ impl Watchers {
     pub(super) async fn first_event_beside(&mut self, prefix: &str, start_revision: i64) -> Result<()> {
         let create = pb::WatchCreateRequest { start_revision, ..messages::watch_with_previous(prefix) };
         let request_union = Some(pb::watch_request::RequestUnion::CreateRequest(create));
-        let (streams, mut has_event) = (&mut self.0[0].streams, false);
+        let streams = &mut self.0[0].streams;
+        let mut has_event = false;
         let own = streams.open(WATCH, &framed(&pb::WatchRequest { request_union }))?;
         while !has_event {
             let take = |stream, response: &[u8]| {

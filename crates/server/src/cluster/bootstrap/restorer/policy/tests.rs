@@ -156,7 +156,10 @@ impl Site {
             RestoreAction::CheckBackup => process.is_checked = has_point && self.ahead != Some(own),
             RestoreAction::Serve | RestoreAction::Wait(_) => {}
             RestoreAction::Offer(beginning, _) => process.offer = Some(beginning),
-            RestoreAction::MoveAside => (data, has_moved) = (None, true),
+            RestoreAction::MoveAside => {
+                data = None;
+                has_moved = true;
+            }
             RestoreAction::Begin(beginning) => {
                 self.begun = match beginning {
                     Beginning::Ordinary => Some(NEW),
@@ -230,7 +233,8 @@ fn a_new_request_moves_data_only_if_it_completes_and_can_be_withdrawn_until_then
 /// Regression: only the first member looked at the backup, and no member compared it with its data.
 #[test]
 fn unsaved_writes_on_any_member_keep_all_data_in_place() {
-    let (request, empty) = (RestoreRequest::parse("2").unwrap(), RestoreRequest::parse("2@empty").unwrap());
+    let request = RestoreRequest::parse("2").unwrap();
+    let empty = RestoreRequest::parse("2@empty").unwrap();
     for (mut before, ahead) in sites().flat_map(|site| [0, 1, 2].map(|ahead| (site.clone(), ahead))) {
         if before.machines[ahead].volume != Volume::Old {
             continue;

@@ -70,6 +70,7 @@ pub(crate) fn run() -> Result<(), String> {
         if file.is_rust() {
             begins_with_its_purpose(file, &mut violations);
             no_ignored_tests(file, &mut violations);
+            no_packed_statements(file, &mut violations);
         }
         if file.path.starts_with("crates/dev/sim/bugs/") {
             patch_applies(&root, file, &mut violations);
@@ -163,6 +164,27 @@ fn no_ignored_tests(file: &File, violations: &mut Vec<String>) {
     }
 }
 
+/// Each variable gets its own statement. If a tuple is needed, as for a swap, the comment above it says why.
+fn no_packed_statements(file: &File, violations: &mut Vec<String>) {
+    let lines: Vec<&str> = file.text.lines().map(str::trim).collect();
+    for (number, line) in lines.iter().enumerate().skip(1) {
+        let next = lines.get(number + 1).filter(|_| line.ends_with('=')).unwrap_or(&"");
+        let statement = format!("{} {next}", line.trim_start_matches("let "));
+        let Some((_, values)) = statement.trim_end().split_once(") = (") else { continue };
+        let mut depth = 1;
+        let end = values.find(|letter| {
+            depth += i32::from(letter == '(') - i32::from(letter == ')');
+            depth == 0
+        });
+        let is_packed = statement.starts_with('(') && end.is_some_and(|end| &values[end..] == ");");
+        let is_explained = lines[number - 1].starts_with("//") && lines[number - 1].contains("tuple");
+        if is_packed && !is_explained {
+            let what = "give each variable its own statement, or say in a comment why the tuple is needed";
+            violations.push(file.violation(number, what));
+        }
+    }
+}
+
 /// A planted bug must follow the code that it changes.
 fn patch_applies(root: &Path, file: &File, violations: &mut Vec<String>) {
     let checked = Command::new("git").args(["apply", "--check", &file.path]).current_dir(root).output();
@@ -248,6 +270,19 @@ mod tests {
         assert_eq!(check(begins_with_its_purpose, "crates/x/src/write_tx.rs", "fn a() {}\n"), 1);
         assert_eq!(check(begins_with_its_purpose, "crates/x/src/write_tx.rs", "pub struct WriteTx {\n"), 0);
         assert_eq!(check(begins_with_its_purpose, "crates/x/src/write_tx.rs", "//! Writes.\nfn a() {}\n"), 0);
+    }
+
+    #[test]
+    fn a_tuple_of_values_is_reported_unless_a_comment_explains_it() {
+        for (text, violations) in [
+            ("{\n    let (a, mut b) = (f(1), 2);\n", 1),
+            ("{\n    (self.a, self.b) =\n        (1, 2);\n", 1),
+            ("// The tuple swaps them.\n(a, b) = (b, a);\n", 0),
+            ("{\n    let (a, b) = (0..9).partition(is_odd);\n", 0),
+            ("{\n    let (Some(a), Some(b)) = (x, y) else { return };\n", 0),
+        ] {
+            assert_eq!(check(no_packed_statements, "crates/x/src/lib.rs", text), violations, "{text}");
+        }
     }
 
     #[test]

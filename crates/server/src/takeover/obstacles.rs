@@ -146,8 +146,8 @@ pub(super) struct DataCheck {
     pub(super) has_consent: bool,
     /// The result of the last successful read.
     facts: EtcdFacts,
-    /// The facts of the database alone, if that read has passed. The v2 store takes a replay of the log, so it is not read
-    /// again until they change.
+    /// The facts of the database alone, if that read has found no obstacle. The v2 store takes a replay of the log, so it is
+    /// not read again until they change.
     passed: Option<EtcdFacts>,
 }
 
@@ -164,7 +164,7 @@ impl DataCheck {
             && let Some(facts) = peek(has_v2_store && (self.serves_v2 || !database.has_auth))
         {
             self.facts = facts;
-            self.passed = self.judge().is_ok().then_some(database);
+            self.passed = facts.check().is_ok().then_some(database);
         }
         self.judge()
     }

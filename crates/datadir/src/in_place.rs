@@ -106,19 +106,19 @@ fn open_restored(dir: &Path, wal_dir: Option<&Path>, name: &str) -> Result<EtcdD
     if let Some(wal_dir) = wal_dir {
         command += &format!(" --wal-dir={}", shell_word(&wal_dir.to_string_lossy()));
     }
-    let mut first = "Convert it";
+    let mut first = "convert it";
     if source.members.len() > 1 {
         // The directory may already be the copy from the leader, with the leader's name in it.
         let is_listed = source.members.values().any(|one| one.name == name);
         let name = if is_listed { name } else { "NAME" };
         let voters = MemberRecord::initial_cluster(source.members.values().filter(|one| !one.is_learner));
         command += &format!(" --name={} --initial-cluster={}", shell_word(name), shell_word(&voters));
-        first = "Stop all members. Only the last leader is sure to have all writes, so on the other hosts move this \
+        first = "stop all members. Only the last leader is sure to have all writes, so on the other hosts move this \
                  directory aside and put a copy of the leader's in its place. Then convert it";
     }
     Err(refusal(format!(
-        ". {first} with `{command}`, and start with --data-dir={new}. See docs/migration.md. If this member \
-         belongs to a takeover or its rollback, set ETCD_TAKEOVER_FROM instead"
+        ". If this member belongs to a takeover or its rollback, set ETCD_TAKEOVER_FROM. Otherwise {first} with \
+         `{command}`, and start with --data-dir={new}. See docs/migration.md"
     )))
 }
 

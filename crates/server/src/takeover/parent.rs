@@ -158,9 +158,7 @@ impl Parent {
             action = Some(Action::Serve(None));
         } else {
             if self.stage() == Stage::Greeting && self.setup.members.len() > 1 {
-                tracing::info!(
-                    "waiting up to 30 s for a call of another member, so that it learns of this one"
-                );
+                tracing::info!("waiting up to 30 s until another member calls and learns of this one");
             }
             self.listen();
         }
@@ -563,7 +561,7 @@ impl Parent {
             (None, Some(Wait::Delay(due))) => {
                 let in_seconds = due.saturating_sub(now).as_secs();
                 let doubt = match self.protocol.may_begin_early() {
-                    true => ", or earlier if another member has a shorter one",
+                    true => ", or earlier if a member that has not told its delay has a shorter one",
                     false => "",
                 };
                 tracing::warn!(

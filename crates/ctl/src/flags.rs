@@ -105,7 +105,7 @@ pub fn parse(flags: &[&'static Flag], args: &[Vec<u8>]) -> Result<Parsed, ParseE
             }
             [b'-', b'-', long @ ..] => parsed.long(flags, long, &mut args).map_err(ParseError)?,
             [b'-', shorts @ ..] if !shorts.is_empty() => {
-                parsed.shorts(flags, &text(shorts), &mut args).map_err(ParseError)?
+                parsed.shorts(flags, &text(shorts), &mut args).map_err(ParseError)?;
             }
             _ => parsed.positionals.push(arg.clone()),
         }

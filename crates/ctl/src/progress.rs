@@ -39,6 +39,12 @@ pub struct Progress {
     open: bool,
 }
 
+impl Default for Progress {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
 impl Progress {
     pub fn new() -> Self {
         let visible = std::io::stderr().is_terminal();

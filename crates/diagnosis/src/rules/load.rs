@@ -43,7 +43,7 @@ pub(super) fn watchers(cluster: &ClusterFacts, member: &SurveyedMember) -> Found
         }
         None if member.facts.history.is_some_and(|history| history.compact_revision <= 0.0) => {}
         None => {
-            findings.push(unchecked("the member does not count watchers that a compaction has cancelled"))
+            findings.push(unchecked("the member does not count watchers that a compaction has cancelled"));
         }
     }
     Some(findings)

@@ -16,6 +16,13 @@ interrupt() { # STEP DIRECTION HOST...
     if wait $!; then return 1; fi
     rm hosts/h2/fault
 }
+# After an unfinished run, the members may convert by themselves. If they do while the command examines them, it must be repeated.
+resume() { # DIRECTION HOST...
+    switch "$@" 2>errors && return
+    cat errors >&2
+    grep -q 'converted their data meanwhile' errors && switch "$@"
+}
+
 create_cluster
 start 1 2 3
 ctl 1 put a healthy
@@ -28,7 +35,7 @@ halt 3
 wait_until ctl 1 put b 1
 fails 'A lost host' to h1 h2 h9
 start 3
-switch to h1 h2 h3
+resume to h1 h2 h3
 runs etcd 1 2 3
 [[ $(ctl 1 member list) == "$members" ]]
 
@@ -37,7 +44,7 @@ change 3 healthy spoiled
 fails 'differs (keys)' from h1 h2 h3
 for number in 1 2; do wait_until has $number a healthy; done
 change 3 spoiled healthy
-switch from h1 h2 h3
+resume from h1 h2 h3
 runs etcd-rs 1 2 3
 [[ $(ctl 1 member list) == "$members" ]]
 
@@ -76,7 +83,7 @@ wait_until ctl 1 member remove "$(ctl 1 member list | grep 127.0.0.16 | cut -d, 
 # The other command ends an interrupted rollback. Otherwise the restarts of the other hosts would complete it some day.
 interrupt select to h1 h2 h4
 grep 'TO=etcd"' "$(drop_ins 1)/zz-etcd-rs.conf"
-switch from h1 h2 h4
+resume from h1 h2 h4
 grep 'TO=etcd-rs"' "$(drop_ins 1)/zz-etcd-rs.conf"
 
 # Stopped members name a forgotten host once they have started.
@@ -89,7 +96,7 @@ halt 1
 wait_until ctl 2 put a last
 halt 2 4
 interrupt release to h1 h2 h4
-switch to h1 h2 h4
+resume to h1 h2 h4
 runs etcd 1 2 4
 for number in 1 2 4; do
     has $number a last

@@ -27,7 +27,7 @@ fn target(name: &str) -> fn(&[u8]) {
         "changes_records" => changes::fuzzing::records,
         "changes_snapshot" => changes::fuzzing::snapshot,
         "client_endpoint" => client::fuzzing::endpoint,
-        "config_file" => config::fuzzing::config_file,
+        "config_file" => config::fuzzing::file,
         "config_flags" => config::fuzzing::flags,
         "ctl_go" => ctl::fuzzing::go,
         "ctl_import" => ctl::fuzzing::import,

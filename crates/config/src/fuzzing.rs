@@ -1,6 +1,6 @@
 //! Entry points for the fuzz targets. They panic if an invariant is violated.
 
-pub use crate::flags::fuzzing::{config_file, flags};
+pub use crate::flags::fuzzing::{file, flags};
 
 #[cfg(test)]
 mod tests {
@@ -9,6 +9,6 @@ mod tests {
     #[test]
     fn seeds_and_mutated_seeds_violate_no_invariant() {
         testing::smoke::run("config_flags", flags);
-        testing::smoke::run("config_file", config_file);
+        testing::smoke::run("config_file", file);
     }
 }

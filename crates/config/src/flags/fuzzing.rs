@@ -1,6 +1,6 @@
 //! Fuzz target for the command line.
 
-pub use super::file::fuzzing::config_file;
+pub use super::file::fuzzing::file;
 use super::value::duration;
 use super::{Parsed, parse};
 use crate::url::Url;

@@ -4,7 +4,7 @@ use super::{Contents, contents};
 use crate::flags::{StartupNotices, derive};
 
 /// Checks that an accepted file results in a consistent configuration, and that every error names a line.
-pub fn config_file(bytes: &[u8]) {
+pub fn file(bytes: &[u8]) {
     let Contents { mut config, given, .. } = match contents(&String::from_utf8_lossy(bytes)) {
         Ok(contents) => contents,
         Err(refusal) => {

@@ -17,7 +17,7 @@ mod start;
 pub(crate) mod status;
 mod trial;
 
-pub use self::etcd::{Etcd, EtcdRelease};
+pub use self::etcd::{Etcd, EtcdError, EtcdRelease};
 pub use self::obstacles::data_bytes;
 pub use self::parent::HELD_BACK;
 pub(crate) use self::start::run;

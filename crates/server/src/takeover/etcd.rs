@@ -6,6 +6,27 @@ use std::process::{Command, Output, Stdio};
 /// On other architectures than amd64, etcd 3.4 exits without this variable, even if it only prints its version.
 const ARCH_VARIABLE: &str = "ETCD_UNSUPPORTED_ARCH";
 
+/// Why an etcd cannot take part in a takeover or a rollback.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum EtcdError {
+    /// The binary does not run, or is not etcd.
+    #[error("ETCD_TAKEOVER_FROM names {}, which {fault}", path.display())]
+    Binary {
+        /// The binary.
+        path: PathBuf,
+        /// What is wrong with it, and the remedy.
+        fault: String,
+    },
+    /// No tool of etcd's release can restore a snapshot.
+    #[error("a rollback needs the {} of etcd's release. Put it beside {}", names.join(" or "), path.display())]
+    NoRestoreTool {
+        /// The tools that would do.
+        names: &'static [&'static str],
+        /// The binary of etcd.
+        path: PathBuf,
+    },
+}
+
 /// The major, minor and patch number of an etcd.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EtcdRelease([u32; 3]);
@@ -49,8 +70,8 @@ impl Etcd {
     ///
     /// # Errors
     /// The binary does not run, or is not etcd.
-    pub fn examine(path: &Path) -> Result<Self, String> {
-        let refusal = |what: &str| format!("ETCD_TAKEOVER_FROM names {}, which {what}", path.display());
+    pub fn examine(path: &Path) -> Result<Self, EtcdError> {
+        let refusal = |fault: &str| EtcdError::Binary { path: path.to_owned(), fault: fault.to_owned() };
         let output = run(path, |command| command.arg("--version")).map_err(|error| {
             refusal(&format!("cannot be run: {error}. Name the binary of etcd by its full path"))
         })?;
@@ -83,7 +104,7 @@ impl Etcd {
     ///
     /// # Errors
     /// There is none.
-    pub fn restore_tool(&self) -> Result<PathBuf, String> {
+    pub fn restore_tool(&self) -> Result<PathBuf, EtcdError> {
         let names = if self.release.0 < [3, 6, 0] { &["etcdutl", "etcdctl"][..] } else { &["etcdutl"] };
         let fits = |tool: &PathBuf| {
             let Ok(output) = run(tool, |command| command.arg("version")) else { return false };
@@ -97,21 +118,14 @@ impl Etcd {
             .iter()
             .flat_map(|etcd| names.iter().map(|name| etcd.with_file_name(name)))
             .find(fits)
-            .ok_or_else(|| {
-                format!(
-                    "a rollback needs the {} of etcd's release. Put it beside {}",
-                    names.join(" or "),
-                    self.path.display()
-                )
-            })
+            .ok_or_else(|| EtcdError::NoRestoreTool { names, path: self.path.clone() })
     }
 
+    /// Returns the name of a flag that etcd rejects, if there is one.
+    ///
     /// etcd parses its flags before it prints its version. It does not parse its variables and its file by then.
     /// So `values` returns the values of a flag, wherever they are set.
-    ///
-    /// # Errors
-    /// The name of what etcd rejects.
-    pub fn check_flags(&self, args: &[String], values: impl Fn(&str) -> Vec<String>) -> Result<(), String> {
+    pub fn rejected_flag(&self, args: &[String], values: impl Fn(&str) -> Vec<String>) -> Option<String> {
         // Only etcd-rs accepts a unit in a size.
         let sizes = ["max-request-bytes", "quota-backend-bytes"].into_iter().flat_map(|flag| {
             let with_unit = values(flag).into_iter().filter(|size| size.ends_with(char::is_alphabetic));
@@ -121,18 +135,18 @@ impl Etcd {
         let args = args
             .iter()
             .filter(|arg| !(arg.starts_with('-') && arg.trim_start_matches('-').starts_with("version")));
-        let output = run(&self.path, |command| command.arg("--version").args(sizes).args(args));
-        let output = output.map_err(|error| format!("its start: {error}"))?;
-        if output.status.success() {
-            return Ok(());
-        }
+        let output = match run(&self.path, |command| command.arg("--version").args(sizes).args(args)) {
+            Ok(output) if output.status.success() => return None,
+            Ok(output) => output,
+            Err(error) => return Some(format!("its start: {error}")),
+        };
         // The rest of etcd's message may quote a secret.
         let text = String::from_utf8_lossy(&output.stderr);
         let name = ["not defined: -", " for flag -"]
             .iter()
             .find_map(|before| text.lines().next()?.rsplit_once(before));
         let name = name.and_then(|(_, rest)| rest.split(':').next());
-        Err(name.map_or("a flag".to_owned(), |name| format!("--{name}")))
+        Some(name.map_or("a flag".to_owned(), |name| format!("--{name}")))
     }
 }
 

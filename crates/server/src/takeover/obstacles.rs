@@ -39,11 +39,11 @@ pub(super) async fn at_start(
         return Err("--force-new-cluster is set, so the next start splits the cluster. Remove it".to_owned());
     }
     etcd.check_release()?;
-    let restore_tool = etcd.restore_tool()?;
+    let restore_tool = etcd.restore_tool().map_err(|error| error.to_string())?;
     if target == Store::Etcd {
-        let checked = etcd.check_flags(&settings::arguments(), settings::named_values);
-        let refusal = |flag| format!("etcd rejects {flag}. Change or remove it, and restart this member");
-        checked.map_err(refusal)?;
+        if let Some(flag) = etcd.rejected_flag(&settings::arguments(), settings::named_values) {
+            return Err(format!("etcd rejects {flag}. Change or remove it, and restart this member"));
+        }
         check_ports(config)?;
         return match Box::pin(trial::rejection(etcd, config)).await {
             Some(cause) => {

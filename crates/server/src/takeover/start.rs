@@ -76,7 +76,7 @@ pub(crate) fn run() -> Option<ExitCode> {
                 let why = error.to_string();
                 let why = format!("etcd-rs rejects the settings: {}", why.lines().next().unwrap_or_default());
                 only_etcd(
-                    &Etcd::examine(&settings.etcd)?,
+                    &Etcd::examine(&settings.etcd).map_err(|error| error.to_string())?,
                     &format!("{why}. Change them, and restart this member"),
                 )
                 .await
@@ -126,7 +126,7 @@ impl Start {
             Contents::Data(Store::Etcd) => false,
             Contents::Empty => true,
         };
-        let etcd = Etcd::examine(&self.settings.etcd)?;
+        let etcd = Etcd::examine(&self.settings.etcd).map_err(|error| error.to_string())?;
         let security = match security {
             Ok(security) => security,
             Err(why) => {
@@ -261,7 +261,11 @@ impl Start {
     async fn roll_back(self, known: Result<Known, String>, security: Result<Security, String>) -> Outcome {
         let examine = || {
             self.settings.target.clone()?;
-            Ok::<_, String>((known?, Etcd::examine(&self.settings.etcd)?, security?))
+            Ok::<_, String>((
+                known?,
+                Etcd::examine(&self.settings.etcd).map_err(|error| error.to_string())?,
+                security?,
+            ))
         };
         match examine() {
             Ok((known, etcd, security)) => {

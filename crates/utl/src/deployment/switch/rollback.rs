@@ -68,7 +68,7 @@ pub(super) fn examine(unit: &Unit, process: Option<&MemberProcess>, data_dir: &P
     // etcd first runs with the flags of our drop-in.
     let rejected = [&now, &next].into_iter().find_map(|command| {
         let values = |flag: &str| Vec::from_iter(command.setting(flag).map(str::to_owned));
-        Some((etcd.check_flags(&command.args, values).err()?, command))
+        Some((etcd.rejected_flag(&command.args, values)?, command))
     });
     if let Some((flag, command)) = rejected {
         let action = format!(
@@ -84,7 +84,8 @@ pub(super) fn examine(unit: &Unit, process: Option<&MemberProcess>, data_dir: &P
         );
     }
     if !data_dir.join("member/snap/db").is_file() {
-        for obstacle in [etcd.restore_tool().err(), unit.selecting(Store::Etcd).err()].into_iter().flatten() {
+        let missing_tool = etcd.restore_tool().err().map(|error| error.to_string());
+        for obstacle in [missing_tool, unit.selecting(Store::Etcd).err()].into_iter().flatten() {
             report.add(Problem, "rollback", obstacle, "");
         }
         if let Some(error) = now.refusal() {

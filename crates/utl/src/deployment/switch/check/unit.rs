@@ -44,7 +44,12 @@ pub(super) fn examine(process: &MemberProcess, report: &mut Report) -> Option<Un
         report.add(Problem, "unit", text, "Run `systemctl disable --now etcd-rs`.");
     }
     if let Err(obstacle) = Etcd::examine(&etcd.path()).and_then(|etcd| etcd.restore_tool()) {
-        report.add(Problem, "rollback", obstacle, "Debian has that tool in the package etcd-client.");
+        report.add(
+            Problem,
+            "rollback",
+            obstacle.to_string(),
+            "Debian has that tool in the package etcd-client.",
+        );
     }
     let dependents = ["RequiredBy", "ConsistsOf", "BoundBy"]
         .iter()

@@ -34,6 +34,7 @@ build: prepare ## Build the server and the tools, optimised, into target/release
 quick-build: prepare
 	@[ -e target/bin/etcd-rs ] || echo "Building etcd-rs. The first build compiles RocksDB, and may take ten minutes."
 	@$(COMMIT) $(CARGO) build --locked --workspace --bin etcd-rs --example keep_alive
+	@for name in etcd-rs-ctl etcd-rs-utl; do ln -sf etcd-rs $(DEBUG)/$$name; done
 	@mkdir -p target/bin && for name in etcd-rs etcd-rs-ctl etcd-rs-utl; do \
 		ln -sf "$$(realpath $(DEBUG)/etcd-rs)" target/bin/$$name; done
 
@@ -126,12 +127,12 @@ check-macos: prepare ## Check the types of the libraries and programs for macOS,
 check-oldest-rust: prepare ## Check the libraries and programs with the oldest supported Rust.
 	scripts/check-oldest-rust
 
-# The tests have linked the programs in the folder `named`.
+# The tests have linked the tools beside the binary.
 record-release: ## Record the peer protocol, flags, metrics and data directories of this commit in released/.
 	@git diff --quiet HEAD || { echo "Commit your changes first." >&2; exit 1; }
 	RECORD_RELEASE=1 $(MAKE) test ONLY=released::
 	$(DEBUG)/etcd-rs-xtask record-peers .
-	scripts/record-data $(DEBUG)/named/etcd-rs "released/data/$$(git rev-parse --short=7 HEAD).tar.gz" \
+	scripts/record-data $(DEBUG)/etcd-rs "released/data/$$(git rev-parse --short=7 HEAD).tar.gz" \
 		$(DEBUG)/examples/library_data
 
 doc: prepare ## Build the documentation, warnings denied, into target/doc.

@@ -1,6 +1,5 @@
 //! Finds the programs under test, and builds them if necessary.
 
-use std::io::ErrorKind;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -32,7 +31,7 @@ impl Programs {
 
 /// The programs of etcd-rs. Cargo builds them once per test process, so they are up to date.
 /// `ETCD_RS_BIN=DIR` uses the programs in a directory instead.
-/// An output directory of Cargo has only the binary `etcd-rs`, so the programs are then links to it, as in the packages.
+/// An output directory of Cargo has only the binary `etcd-rs`, so this adds the two links of the packages.
 ///
 /// # Panics
 /// If they cannot be built.
@@ -46,10 +45,10 @@ pub fn programs() -> &'static Programs {
             Arc::new(AtomicBool::new(true)),
         )
         .expect("SIGINT can be handled");
-        let mut directory = given_directory().unwrap_or_else(|| build(&["--bin", "etcd-rs"]));
+        let directory = given_directory().unwrap_or_else(|| build(&["--bin", "etcd-rs"]));
         // Cargo lists the sources of each binary beside it.
         if directory.join("etcd-rs.d").exists() {
-            directory = link_as_shipped(&directory);
+            link_tools(&directory);
         }
         let program = |name| directory.join(name);
         let found =
@@ -66,17 +65,16 @@ fn given_directory() -> Option<PathBuf> {
     env::var_os("ETCD_RS_BIN").map(|directory| workspace().join(directory))
 }
 
-/// Returns a subdirectory in which all programs are links to `etcd-rs`.
-fn link_as_shipped(built: &Path) -> PathBuf {
-    let directory = built.join("named");
-    fs::create_dir_all(&directory).unwrap_or_else(|error| panic!("{}: {error}", directory.display()));
-    for name in ["etcd-rs", "etcd-rs-ctl", "etcd-rs-utl"] {
-        // Another test process may have created the link.
-        if let Err(error) = symlink("../etcd-rs", directory.join(name)) {
-            assert_eq!(error.kind(), ErrorKind::AlreadyExists, "linking {name} in {}", directory.display());
+/// Links the tools beside the binary, where the switch looks for them.
+fn link_tools(built: &Path) {
+    for name in ["etcd-rs-ctl", "etcd-rs-utl"] {
+        // Other test processes use the links meanwhile, so a rename replaces each in one step.
+        let part = built.join(format!("{name}.{}", std::process::id()));
+        if !built.join(name).is_symlink() {
+            let linked = symlink("etcd-rs", &part).and_then(|()| fs::rename(&part, built.join(name)));
+            linked.unwrap_or_else(|error| panic!("linking {name} in {}: {error}", built.display()));
         }
     }
-    directory
 }
 
 /// Builds these targets with the profile of this test, and returns their directory.

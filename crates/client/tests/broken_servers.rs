@@ -368,6 +368,21 @@ async fn reads_are_retried_while_the_server_is_unavailable() {
     assert_eq!(fake.calls(), 4);
 }
 
+/// A fenced cluster answers only the call of a standby.
+#[tokio::test]
+async fn only_the_call_for_stored_limits_names_a_standby() {
+    let (marks, mut seen) = mpsc::unbounded_channel();
+    let address = serve(service_fn(move |request: http::Request<Incoming>| {
+        marks.send(request.headers().contains_key(api::STANDBY)).unwrap();
+        std::future::ready(Ok::<_, Infallible>(Status::unimplemented("no limits").into_http::<Body>()))
+    }));
+    let client = connect(&[address.await]).await;
+    client.stored_limits().await.unwrap_err();
+    assert_eq!(seen.recv().await, Some(true));
+    client.limits().await.unwrap_err();
+    assert_eq!(seen.recv().await, Some(false));
+}
+
 #[tokio::test]
 async fn writes_are_not_retried() {
     let fake = Fake::failing(1);

@@ -158,7 +158,10 @@ impl DataCheck {
 
     /// Reads etcd's files. A read can fail while etcd writes them.
     pub(super) fn now(&mut self, layout: &Layout) -> Result<(), String> {
-        let peek = |with_v2| EtcdFacts::peek(&layout.data_dir, layout.wal_dir.as_deref(), with_v2).ok();
+        self.read_by(|with_v2| EtcdFacts::peek(&layout.data_dir, layout.wal_dir.as_deref(), with_v2).ok())
+    }
+
+    fn read_by(&mut self, mut peek: impl FnMut(bool) -> Option<EtcdFacts>) -> Result<(), String> {
         let has_v2_store = self.release.is_some_and(EtcdRelease::has_v2_store);
         if let Some(database) = peek(false).filter(|database| self.passed != Some(*database))
             && let Some(facts) = peek(has_v2_store && (self.serves_v2 || !database.has_auth))
@@ -279,6 +282,26 @@ mod tests {
         assert!(
             passes("3.5.16", true, true) && passes("3.5.16", false, false) && passes("3.5.28", false, true)
         );
+    }
+
+    /// Regression: each check replayed etcd's log while the takeover waited for consent.
+    #[test]
+    fn the_v2_store_is_read_again_only_while_it_has_an_obstacle() {
+        let replays = |stored: EtcdFacts| {
+            let mut check = DataCheck::new(EtcdRelease::parse("3.5.28").unwrap(), true, false);
+            let database = EtcdFacts { has_auth: stored.has_auth, ..EtcdFacts::default() };
+            let mut count = 0;
+            for _ in 0..3 {
+                let checked = check.read_by(|with_v2| {
+                    count += u32::from(with_v2);
+                    Some(if with_v2 { stored } else { database })
+                });
+                checked.unwrap_err();
+            }
+            count
+        };
+        assert_eq!(replays(EtcdFacts { has_auth: true, has_v2_data: true, ..EtcdFacts::default() }), 1);
+        assert_eq!(replays(EtcdFacts { has_v2_auth: true, ..EtcdFacts::default() }), 3);
     }
 
     /// Regression: a takeover locked anonymous clients of the v2 API out, and revived keys that a rollback had left.

@@ -173,7 +173,9 @@ impl Dial for End {
                 let peers = peers.clone();
                 async move { Ok::<_, Infallible>(peers.serve(request).await) }
             });
-            let builder = auto::Builder::new(TokioExecutor::new());
+            let mut builder = auto::Builder::new(TokioExecutor::new());
+            // Like the real port, it keeps a connection on which many cancelled calls arrive at once after a hold.
+            builder.http2().max_pending_accept_reset_streams(10_000);
             tokio::select! {
                 _ = builder.serve_connection(TokioIo::new(theirs), service) => {}
                 () = pipes.carry((from, to), near.0, far.1) => {}

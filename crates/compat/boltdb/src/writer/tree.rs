@@ -64,6 +64,13 @@ impl Node {
         HEADER_BYTES + self.elements.len() * ELEMENT_BYTES + self.data.len()
     }
 
+    fn push_child(&mut self, key: &[u8], child: u64) -> Result<()> {
+        let key_len = u32::try_from(key.len()).map_err(|_| Error::Size)?;
+        self.elements.push(Element { flags: 0, key: key_len, value: 0, child });
+        self.data.extend_from_slice(key);
+        Ok(())
+    }
+
     fn first_key(&self) -> &[u8] {
         self.elements.first().map_or(&[], |first| &self.data[..first.key as usize])
     }
@@ -147,9 +154,7 @@ impl Tree {
         let branch = &mut self.branches[level];
         let size = branch.size() + ELEMENT_BYTES + key.len();
         let full = (branch.elements.len() >= 2 && size > pages.page_size).then(|| std::mem::take(branch));
-        let key_len = u32::try_from(key.len()).map_err(|_| Error::Size)?;
-        branch.elements.push(Element { flags: 0, key: key_len, value: 0, child: id });
-        branch.data.extend_from_slice(key);
+        branch.push_child(key, id)?;
         match full {
             None => Ok(()),
             Some(full) => {
@@ -169,18 +174,48 @@ impl Tree {
     }
 
     /// Writes the incomplete pages and returns the root's id.
-    pub(super) fn finish<W: Write>(mut self, pages: &mut Pages<W>) -> Result<u64> {
+    pub(super) fn finish<W: Write>(self, pages: &mut Pages<W>) -> Result<u64> {
         let mut id = pages.write(&self.leaf, LEAF)?;
         let mut first = self.leaf.first_key().to_vec();
-        let mut level = 0;
-        // Adding the last page of a level may fill its branch and so create another level.
-        while level < self.branches.len() {
-            self.adopt(level, &first, id, pages)?;
-            let branch = std::mem::take(&mut self.branches[level]);
+        // The last child joins even a full branch, because bbolt panics when it rebalances an only child.
+        for mut branch in self.branches {
+            branch.push_child(&first, id)?;
             id = pages.write(&branch, BRANCH)?;
             first = branch.first_key().to_vec();
-            level += 1;
         }
         Ok(id)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::Writer;
+    use crate::page::{BRANCH, Header};
+
+    /// Writes records of these sizes with keys of 200 bytes, and returns the header of each node.
+    fn nodes(page_size: u32, value_sizes: impl Iterator<Item = usize>) -> Vec<Header> {
+        let mut writer = Writer::with_page_size(Vec::new(), page_size).unwrap();
+        writer.bucket(b"bucket").unwrap();
+        for (number, size) in value_sizes.enumerate() {
+            writer.put(format!("{number:0200}").as_bytes(), &vec![7; size]).unwrap();
+        }
+        let (file, _) = writer.finish().unwrap();
+        let mut pages = file.chunks(page_size as usize).skip(2);
+        let mut nodes = Vec::new();
+        while let Some(header) = pages.next().map(Header::decode) {
+            pages.by_ref().take(header.overflow as usize).for_each(drop);
+            nodes.push(header);
+        }
+        nodes
+    }
+
+    /// Regression: the last branch of a level could have one child, and etcd then panicked in a compaction.
+    #[test]
+    fn each_branch_has_at_least_two_children() {
+        for leaves in 2..70 {
+            let mut branches = nodes(1024, std::iter::repeat_n(20_000, leaves));
+            branches.retain(|node| node.flags == BRANCH);
+            assert!(branches.iter().map(|branch| branch.count).min() >= Some(2), "{branches:?}");
+        }
     }
 }

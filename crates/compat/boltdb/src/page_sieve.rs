@@ -4,12 +4,15 @@
 //! has an outdated header, and a value may look like a header. So a header only ever adds pages to those that are kept.
 
 use std::io;
+use std::ops::Range;
 
 use crate::meta::PAGE_BYTES;
 use crate::page::{BRANCH, HEADER_BYTES, Header, LEAF, u32_at};
 
 /// The place of the page size in the first meta page.
 const PAGE_SIZE_AT: usize = HEADER_BYTES + 8;
+/// In a leaf with many records, the first key is in an overflow page. The sieve waits for at most this many bytes of a leaf.
+const LOOKAHEAD_BYTES: usize = 64 << 10;
 
 /// Selects the pages that a [`Reader`](crate::Reader) needs for the buckets that have no unwanted key.
 #[derive(Debug)]
@@ -30,16 +33,29 @@ impl PageSieve {
         Self { is_unwanted, pending: Vec::new(), id: 0, kept_until: 2, page_size: None }
     }
 
-    /// Takes the next bytes of the file, and passes each needed page with its offset to `keep`.
+    /// Takes the next bytes of the file, and passes needed pages with their offsets to `keep`.
     ///
     /// # Errors
     /// The file has no valid page size, or `keep` failed.
-    pub fn push(
+    pub fn push(&mut self, bytes: &[u8], keep: impl FnMut(u64, &[u8]) -> io::Result<()>) -> io::Result<()> {
+        self.pending.extend_from_slice(bytes);
+        self.sift(LOOKAHEAD_BYTES, keep)
+    }
+
+    /// Passes the remaining needed pages to `keep` at the end of the file.
+    ///
+    /// # Errors
+    /// As [`push`](Self::push).
+    pub fn finish(mut self, keep: impl FnMut(u64, &[u8]) -> io::Result<()>) -> io::Result<()> {
+        self.sift(0, keep)
+    }
+
+    /// Decides on the pending pages, until one has a first key that is missing and within `lookahead_bytes`.
+    fn sift(
         &mut self,
-        bytes: &[u8],
+        lookahead_bytes: usize,
         mut keep: impl FnMut(u64, &[u8]) -> io::Result<()>,
     ) -> io::Result<()> {
-        self.pending.extend_from_slice(bytes);
         if self.page_size.is_none() && self.pending.len() < PAGE_SIZE_AT + 4 {
             return Ok(());
         }
@@ -47,28 +63,37 @@ impl PageSieve {
         if !PAGE_BYTES.contains(&size) {
             return Err(io::Error::new(io::ErrorKind::InvalidData, crate::Error::Invalid));
         }
-        for page in self.pending.chunks_exact(size as usize) {
+        let mut rest = self.pending.as_slice();
+        while let Some((page, after)) = rest.split_at_checked(size as usize) {
             let header = Header::decode(page);
-            let is_of_tree = header.id == self.id && [BRANCH, LEAF].contains(&header.flags);
-            if is_of_tree && !first_key(header, page).is_some_and(self.is_unwanted) {
-                self.kept_until = self.kept_until.max(self.id + 1 + u64::from(header.overflow));
+            if header.id == self.id && [BRANCH, LEAF].contains(&header.flags) {
+                let place = first_key(header, page);
+                if place.as_ref().is_some_and(|place| place.end > rest.len() && place.end <= lookahead_bytes)
+                {
+                    break;
+                }
+                if !place.and_then(|place| rest.get(place)).is_some_and(self.is_unwanted) {
+                    self.kept_until = self.kept_until.max(self.id + 1 + u64::from(header.overflow));
+                }
             }
             if self.id < self.kept_until {
                 keep(self.id * u64::from(size), page)?;
             }
             self.id += 1;
+            rest = after;
         }
-        self.pending.drain(..self.pending.len() / size as usize * size as usize);
+        let sifted = self.pending.len() - rest.len();
+        self.pending.drain(..sifted);
         Ok(())
     }
 }
 
-/// The first key, unless the page is empty or the key reaches into an overflow page.
-fn first_key(header: Header, page: &[u8]) -> Option<&[u8]> {
-    let element = &page[HEADER_BYTES..];
-    let at = if header.flags == LEAF { 4 } else { 0 };
-    let key = element.get(u32_at(element, at) as usize..)?.get(..u32_at(element, at + 4) as usize);
-    key.filter(|_| header.count > 0)
+/// The place of the first key from the start of the page, unless the page is empty.
+fn first_key(header: Header, page: &[u8]) -> Option<Range<usize>> {
+    let at = HEADER_BYTES + if header.flags == LEAF { 4 } else { 0 };
+    let start = HEADER_BYTES.checked_add(u32_at(page, at) as usize)?;
+    let end = start.checked_add(u32_at(page, at + 4) as usize)?;
+    (header.count > 0).then_some(start..end)
 }
 
 #[cfg(test)]
@@ -110,5 +135,37 @@ mod tests {
                 assert_eq!(b"akz".map(|bucket| get(bucket, number)), [found.clone(), None, found]);
             }
         }
+    }
+
+    /// A file whose last node is a leaf of three pages, with the key `k` at this distance from its first element.
+    fn ending_with_leaf(key_distance: u32) -> Vec<u8> {
+        let mut file = Vec::new();
+        Writer::measure().finish().unwrap().1.write_front(&mut file).unwrap();
+        file.extend(crate::page::header(2, LEAF, 1, 2));
+        file.extend([0, key_distance, 1, 0].into_iter().flat_map(u32::to_le_bytes));
+        file.resize(5 * 4096, b'k');
+        file
+    }
+
+    fn kept_pages(file: &[u8]) -> Vec<u64> {
+        let mut sieve = PageSieve::new(|key| key == b"k");
+        let mut kept = Vec::new();
+        let mut keep = |offset, _: &[u8]| {
+            kept.push(offset / 4096);
+            Ok(())
+        };
+        file.chunks(1000).for_each(|piece| sieve.push(piece, &mut keep).unwrap());
+        sieve.finish(keep).unwrap();
+        kept
+    }
+
+    #[test]
+    fn a_first_key_in_an_overflow_page_decides() {
+        assert_eq!(kept_pages(&ending_with_leaf(10_000)), [0, 1]);
+    }
+
+    #[test]
+    fn a_first_key_beyond_the_end_of_the_file_loses_no_page() {
+        assert_eq!(kept_pages(&ending_with_leaf(20_000)), [0, 1, 2, 3, 4]);
     }
 }

@@ -132,6 +132,8 @@ pub(super) async fn download_without_keys(
         written.map_err(|error| out.explain(error))
     });
     received.await?;
+    let written = sieve.finish(|offset, page| receive(&mut writer, offset, page, 0));
+    written.map_err(|error| failure(directory, &out.explain(error)))?;
     out.file.set_len(len).and_then(|()| out.file.try_clone()).map_err(|error| failure(directory, &error))
 }
 

@@ -8,7 +8,7 @@
 //! - [`Writer`] writes a file from sorted records in one pass, even to a destination that cannot seek, such
 //!   as a socket.
 //!
-//! Memory use is one page per level of a tree, or the largest record, regardless of the file's size.
+//! Memory use is one page per level of a tree, and a leaf of 64 KiB plus the largest record, regardless of the file's size.
 //!
 //! ```
 //! use etcd_rs_boltdb::{Reader, Writer};

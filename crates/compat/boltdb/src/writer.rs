@@ -1,8 +1,8 @@
 //! Writes a file in one pass.
 //!
 //! Records arrive in order, so each page gets the next number when it is full: leaves, and now and then the
-//! branch above the preceding leaves. Written pages are never changed, and only one page per level is in
-//! memory.
+//! branch above the preceding leaves. Written pages are never changed, and only one node per level is in
+//! memory. A leaf has overflow pages up to about 64 KiB, which the picture omits.
 //!
 //! ```text
 //! page  0     1     2     3     4       5     6     7       8         9

@@ -47,7 +47,12 @@ fn errors(bytes: &[u8]) -> String {
 
 /// The id of the first page of this kind, starting at page `from`.
 fn find(bytes: &[u8], kind: u8, from: usize) -> usize {
-    (from..bytes.len() / PAGE).find(|id| bytes[id * PAGE + 8] == kind).unwrap()
+    (from..bytes.len() / PAGE).find(|id| is_node(bytes, kind, *id)).unwrap()
+}
+
+/// Whether a node of this kind begins at the page. An overflow page has no header.
+fn is_node(bytes: &[u8], kind: u8, id: usize) -> bool {
+    bytes[id * PAGE..].starts_with(&(id as u64).to_le_bytes()) && bytes[id * PAGE + 8] == kind
 }
 
 const BRANCH: u8 = 1;
@@ -139,7 +144,7 @@ fn a_page_with_too_many_overflow_pages_is_an_error() {
     // The page also claims the page after it, which only the integrity check can detect.
     let overlapping = change(|bytes| {
         let leaf = find(bytes, LEAF, 5) * PAGE;
-        bytes[leaf + 12] = 1;
+        bytes[leaf + 12] += 1;
     });
     assert!(errors(&overlapping).contains("multiple references"));
 }
@@ -149,7 +154,7 @@ fn a_page_with_too_many_overflow_pages_is_an_error() {
 fn every_access_to_an_empty_leaf_below_the_root_is_an_error() {
     let bytes = change(|bytes| {
         let pages = bytes.len() / PAGE;
-        let last = (3..pages - 1).rev().find(|id| bytes[id * PAGE + 8] == LEAF).unwrap();
+        let last = (3..pages - 1).rev().find(|id| is_node(bytes, LEAF, *id)).unwrap();
         bytes[last * PAGE + 10..last * PAGE + 12].fill(0);
     });
     refused(&bytes, "an empty page below the root");
@@ -185,7 +190,8 @@ fn unordered_keys_within_and_across_pages_are_an_error() {
     });
     refused(&bytes, "needs to be > than previous element");
     let bytes = change(|bytes| {
-        let last = usize::from(bytes[leaf(bytes) + 10]) - 1;
+        let count_at = leaf(bytes) + 10;
+        let last = usize::from(u16::from_le_bytes([bytes[count_at], bytes[count_at + 1]])) - 1;
         let at = key(bytes, last);
         bytes[at] = 0xff;
     });

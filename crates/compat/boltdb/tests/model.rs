@@ -106,7 +106,7 @@ fn many(count: u64) -> Records {
 
 #[test]
 fn trees_with_several_levels_are_readable() {
-    for count in [1, 20, 21, 1000, 30_000] {
+    for count in [1, 20, 21, 1000, 50_000] {
         let database = Database::from([(b"many".to_vec(), many(count)), (b"one".to_vec(), many(1))]);
         check(&database, &file(&database, 1024));
     }

@@ -6,6 +6,12 @@ use super::{KEY_BYTES_MAX, VALUE_BYTES_MAX, empty_leaf};
 use crate::page::{BRANCH, ELEMENT_BYTES, HEADER_BYTES, LEAF, header};
 use crate::{Error, Result};
 
+/// The size from which a leaf takes no further page. Only its last page has padding, so a file is hardly larger than
+/// its records. bbolt splits such a leaf when it first changes it.
+pub(super) fn leaf_bytes(page_size: usize) -> usize {
+    (16 * page_size).min(64 << 10)
+}
+
 /// Writes pages and numbers them in order.
 #[derive(Debug)]
 pub(super) struct Pages<W> {
@@ -13,12 +19,15 @@ pub(super) struct Pages<W> {
     page_size: usize,
     /// The id of the next page.
     next: u64,
+    /// A page of padding.
+    zeros: Vec<u8>,
 }
 
 impl<W: Write> Pages<W> {
     /// Starts after the two meta pages.
     pub(super) fn new(sink: W, page_size: u32) -> Self {
-        Self { sink, page_size: page_size as usize, next: 2 }
+        let page_size = page_size as usize;
+        Self { sink, page_size, next: 2, zeros: vec![0; page_size] }
     }
 
     pub(super) fn page_size(&self) -> usize {
@@ -34,9 +43,9 @@ impl<W: Write> Pages<W> {
         let id = self.next;
         let pages = node.size().div_ceil(self.page_size).max(1);
         let overflow = u32::try_from(pages - 1).map_err(|_| Error::Size)?;
-        let mut bytes = node.encode(id, kind, overflow);
-        bytes.resize(pages * self.page_size, 0);
-        self.sink.write_all(&bytes)?;
+        self.sink.write_all(&node.head(id, kind, overflow))?;
+        self.sink.write_all(&node.data)?;
+        self.sink.write_all(&self.zeros[..pages * self.page_size - node.size()])?;
         self.next += u64::from(overflow) + 1;
         Ok(id)
     }
@@ -75,11 +84,12 @@ impl Node {
         self.elements.first().map_or(&[], |first| &self.data[..first.key as usize])
     }
 
-    fn encode(&self, id: u64, kind: u16, overflow: u32) -> Vec<u8> {
+    /// Encodes the header and the elements, which precede the data.
+    fn head(&self, id: u64, kind: u16, overflow: u32) -> Vec<u8> {
         let count = u16::try_from(self.elements.len()).expect("a page has fewer than 65536 elements");
-        let mut bytes = Vec::with_capacity(self.size());
-        bytes.extend_from_slice(&header(id, kind, count, overflow));
         let mut data_at = HEADER_BYTES + self.elements.len() * ELEMENT_BYTES;
+        let mut bytes = Vec::with_capacity(data_at);
+        bytes.extend_from_slice(&header(id, kind, count, overflow));
         for element in &self.elements {
             let pos = u32::try_from(data_at - bytes.len()).expect("a page is smaller than 4 GiB");
             let Element { flags, key, value, child } = *element;
@@ -91,7 +101,6 @@ impl Node {
             }
             data_at += key as usize + value as usize;
         }
-        bytes.extend_from_slice(&self.data);
         bytes
     }
 
@@ -131,8 +140,9 @@ impl Tree {
         value: &[u8],
         pages: &mut Pages<W>,
     ) -> Result<()> {
-        let size = self.leaf.size() + ELEMENT_BYTES + key.len() + value.len();
-        if !self.leaf.elements.is_empty() && size > pages.page_size {
+        let size = self.leaf.size();
+        let room = size.next_multiple_of(pages.page_size) - size;
+        if size >= leaf_bytes(pages.page_size) && ELEMENT_BYTES + key.len() + value.len() > room {
             let id = pages.write(&self.leaf, LEAF)?;
             let first = self.leaf.first_key().to_vec();
             self.leaf.clear();
@@ -170,7 +180,7 @@ impl Tree {
             return Some(empty_leaf());
         }
         let small = self.branches.is_empty() && self.leaf.size() <= size_max;
-        small.then(|| self.leaf.encode(0, LEAF, 0))
+        small.then(|| [self.leaf.head(0, LEAF, 0).as_slice(), &self.leaf.data].concat())
     }
 
     /// Writes the incomplete pages and returns the root's id.
@@ -207,6 +217,16 @@ mod tests {
             nodes.push(header);
         }
         nodes
+    }
+
+    #[test]
+    fn records_of_any_size_need_little_padding() {
+        for size in [100, 1900, 4000, 8200, 70_000] {
+            let nodes = nodes(4096, std::iter::repeat_n(size, 4_000_000 / (size + 216)));
+            let pages: u32 = nodes.iter().map(|node| node.overflow + 1).sum();
+            assert!(pages * 4096 < 4_250_000, "{size}: {pages}");
+            assert!(nodes.iter().all(|node| node.overflow < 20), "{size}: {nodes:?}");
+        }
     }
 
     /// Regression: the last branch of a level could have one child, and etcd then panicked in a compaction.

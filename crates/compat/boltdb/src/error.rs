@@ -37,7 +37,7 @@ pub enum Error {
     /// A key to be written is empty or longer than [`KEY_BYTES_MAX`](crate::KEY_BYTES_MAX), or a value is
     /// longer than [`VALUE_BYTES_MAX`](crate::VALUE_BYTES_MAX).
     Size,
-    /// The written records have another [`Shape`](crate::Shape) than the measured ones.
+    /// The written records do not fit into the measured [`Shape`](crate::Shape).
     Shape,
 }
 
@@ -55,7 +55,7 @@ impl fmt::Display for Error {
             Self::Corrupt { page, detail } => write!(f, "page {page}: {detail}"),
             Self::Order => f.write_str("the keys are not in ascending order"),
             Self::Size => f.write_str("a key or a value is too long, or a key is empty"),
-            Self::Shape => f.write_str("the written records differ from the measured ones"),
+            Self::Shape => f.write_str("the written records exceed the measured ones"),
         }
     }
 }

@@ -58,4 +58,4 @@ pub use error::{Error, Result};
 pub use page_sieve::PageSieve;
 pub use reader::{Bucket, Reader};
 pub use source::Source;
-pub use writer::{KEY_BYTES_MAX, PAGE_SIZE, Shape, VALUE_BYTES_MAX, Writer};
+pub use writer::{BucketSize, KEY_BYTES_MAX, PAGE_SIZE, Shape, VALUE_BYTES_MAX, Writer};

@@ -11,15 +11,16 @@
 //! ```
 //!
 //! Only the two meta pages at the start depend on the pages after them. A writer to a file seeks back and
-//! writes them last ([`Shape::write_front`]). A writer to a stream cannot seek, so it writes everything
-//! twice: first to nowhere, to [measure](Writer::measure) the result, and then with the known
-//! [shape](Writer::with_shape). Reading the records twice costs less than a second copy on a disk that may be
-//! nearly full. It also gives the total size before the first byte is sent, which the receiver may want to
-//! know.
+//! writes them last ([`Shape::write_front`]). A writer to a stream cannot seek, so it first
+//! [measures](Writer::measure) the file, and then writes it with the known [shape](Writer::with_shape). That needs no second
+//! copy on a disk that may be nearly full, and it tells the receiver the total size before the first byte.
 //!
-//! The file stores no freelist, because it has no free pages. bbolt accepts such files, and etcd itself
-//! writes no freelist.
+//! The measurement needs only the sizes of a large bucket's records, from which it [reserves](Writer::reserve) enough pages
+//! for any order. The pages that remain are empty, and precede the list of buckets.
+//!
+//! The file stores no freelist, as etcd's own files do not. bbolt then takes each page that no tree has as free.
 
+mod bucket_size;
 mod tree;
 
 use std::io::{self, Write};
@@ -29,6 +30,7 @@ use crate::page::{BUCKET, LEAF, header};
 use crate::reader::BUCKET_BYTES;
 use crate::{Error, Result};
 
+pub use bucket_size::BucketSize;
 use tree::{Pages, Tree};
 
 /// The default page size in bytes.
@@ -85,6 +87,24 @@ impl Writer<io::Sink> {
     pub fn measure() -> Self {
         Self::begin(io::sink(), PAGE_SIZE, None)
     }
+
+    /// Measures a whole bucket by the sizes of its records. The shape then has room for these records or a part of them,
+    /// provided that the list of buckets fits into one leaf. It reserves up to 6.4 % more than the records need.
+    ///
+    /// # Errors
+    /// As [`bucket`](Self::bucket).
+    pub fn reserve(&mut self, name: &[u8], size: &BucketSize) -> Result<()> {
+        self.close()?;
+        self.root.expect(name, 0)?;
+        let inline_max = self.inline_bytes_max();
+        let leaf_bytes = usize::try_from(size.single_leaf_bytes()).unwrap_or(usize::MAX);
+        if leaf_bytes > inline_max {
+            self.pages.skip(size.pages_max(self.pages.page_size()));
+        }
+        // A part of the records may be stored inline even if all of them are not.
+        let value = vec![0; BUCKET_BYTES + leaf_bytes.min(inline_max)];
+        self.root.put(BUCKET, name, &value, &mut self.pages)
+    }
 }
 
 impl<W: Write> Writer<W> {
@@ -115,8 +135,8 @@ impl<W: Write> Writer<W> {
         Ok(Self::begin(sink, page_size, None))
     }
 
-    /// Writes a file from its first to its last byte. The records must be the same as those measured for
-    /// `shape`.
+    /// Writes a file from its first to its last byte. The records must fit into `shape`, and empty pages fill
+    /// the rest.
     ///
     /// # Errors
     /// Writing failed.
@@ -126,7 +146,16 @@ impl<W: Write> Writer<W> {
     }
 
     fn begin(sink: W, page_size: u32, expected: Option<Shape>) -> Self {
-        Self { pages: Pages::new(sink, page_size), root: Tree::default(), open: None, expected }
+        let mut pages = Pages::new(sink, page_size);
+        if let Some(shape) = expected {
+            pages.set_limit(shape.root);
+        }
+        Self { pages, root: Tree::default(), open: None, expected }
+    }
+
+    /// The largest leaf that is stored in its bucket's value.
+    fn inline_bytes_max(&self) -> usize {
+        self.pages.page_size() / 4
     }
 
     /// Starts a bucket.
@@ -144,7 +173,8 @@ impl<W: Write> Writer<W> {
     /// Adds a record to the current bucket.
     ///
     /// # Errors
-    /// Writing failed, the key is not greater than the previous one, or a size limit is exceeded.
+    /// Writing failed, the key is not greater than the previous one, a size limit is exceeded, or the
+    /// shape has no room.
     ///
     /// # Panics
     /// No bucket was started.
@@ -156,14 +186,15 @@ impl<W: Write> Writer<W> {
 
     fn close(&mut self) -> Result<()> {
         let Some((name, tree)) = self.open.take() else { return Ok(()) };
-        let value = match tree.inline(self.pages.page_size() / 4) {
+        let value = match tree.inline(self.inline_bytes_max()) {
             Some(page) => {
                 let mut value = vec![0; BUCKET_BYTES];
                 value.extend_from_slice(&page);
                 value
             }
             None => {
-                let mut value = tree.finish(&mut self.pages)?.to_le_bytes().to_vec();
+                let root = tree.finish(&mut self.pages)?;
+                let mut value = self.pages.write_root(&root)?.to_le_bytes().to_vec();
                 value.resize(BUCKET_BYTES, 0);
                 value
             }
@@ -174,18 +205,25 @@ impl<W: Write> Writer<W> {
     /// Writes the remaining pages and returns the sink and the shape.
     ///
     /// # Errors
-    /// Writing failed, or the shape differs from the one given to [`with_shape`](Writer::with_shape).
+    /// Writing failed, or the records do not fit into the shape given to [`with_shape`](Writer::with_shape). The file
+    /// is then shorter than its meta pages require.
     pub fn finish(mut self) -> Result<(W, Shape)> {
         self.close()?;
         let root = self.root.finish(&mut self.pages)?;
+        let root = match self.expected {
+            None => self.pages.write_root(&root)?,
+            Some(shape) => {
+                self.pages.pad()?;
+                self.pages.set_limit(shape.high_water);
+                let id = self.pages.write_root(&root)?;
+                self.pages.pad()?;
+                id
+            }
+        };
         let page_size = u32::try_from(self.pages.page_size()).map_err(|_| Error::Shape)?;
         let (mut sink, high_water) = self.pages.finish();
         sink.flush()?;
-        let shape = Shape { page_size, root, high_water };
-        if self.expected.is_some_and(|expected| expected != shape) {
-            return Err(Error::Shape);
-        }
-        Ok((sink, shape))
+        Ok((sink, Shape { page_size, root, high_water }))
     }
 }
 

@@ -142,10 +142,10 @@ fn unordered_records_and_invalid_sizes_are_rejected() {
 }
 
 #[test]
-fn a_stream_with_other_records_than_measured_is_an_error() {
-    let database = Database::from([(b"many".to_vec(), many(1000))]);
+fn a_stream_with_more_records_than_measured_is_an_error() {
+    let database = Database::from([(b"many".to_vec(), many(100))]);
     let (_, shape) = write(Writer::measure(), &database).unwrap();
-    let fewer = Database::from([(b"many".to_vec(), many(100))]);
-    let outcome = write(Writer::with_shape(Vec::new(), shape).unwrap(), &fewer);
+    let more = Database::from([(b"many".to_vec(), many(1000))]);
+    let outcome = write(Writer::with_shape(Vec::new(), shape).unwrap(), &more);
     assert!(matches!(outcome, Err(Error::Shape)));
 }

@@ -19,6 +19,8 @@ pub(super) struct Pages<W> {
     page_size: usize,
     /// The id of the next page.
     next: u64,
+    /// No node may reach this page.
+    limit: u64,
     /// A page of padding.
     zeros: Vec<u8>,
 }
@@ -27,15 +29,39 @@ impl<W: Write> Pages<W> {
     /// Starts after the two meta pages.
     pub(super) fn new(sink: W, page_size: u32) -> Self {
         let page_size = page_size as usize;
-        Self { sink, page_size, next: 2, zeros: vec![0; page_size] }
+        Self { sink, page_size, next: 2, limit: u64::MAX, zeros: vec![0; page_size] }
     }
 
     pub(super) fn page_size(&self) -> usize {
         self.page_size
     }
 
+    /// Makes the writing of a node fail if the node reaches this page.
+    pub(super) fn set_limit(&mut self, limit: u64) {
+        self.limit = limit;
+    }
+
+    /// Counts pages without writing them.
+    pub(super) fn skip(&mut self, pages: u64) {
+        self.next += pages;
+    }
+
+    /// Writes empty pages up to the limit.
+    pub(super) fn pad(&mut self) -> Result<()> {
+        while self.next < self.limit {
+            self.sink.write_all(&self.zeros)?;
+            self.next += 1;
+        }
+        Ok(())
+    }
+
     pub(super) fn finish(self) -> (W, u64) {
         (self.sink, self.next)
+    }
+
+    /// Writes the root of a tree, and returns its id.
+    pub(super) fn write_root(&mut self, root: &RootNode) -> Result<u64> {
+        self.write(&root.node, root.kind)
     }
 
     /// Writes a node as one page, with overflow pages if it is larger, and returns its id.
@@ -43,6 +69,9 @@ impl<W: Write> Pages<W> {
         let id = self.next;
         let pages = node.size().div_ceil(self.page_size).max(1);
         let overflow = u32::try_from(pages - 1).map_err(|_| Error::Size)?;
+        if id + u64::from(overflow) >= self.limit {
+            return Err(Error::Shape);
+        }
         self.sink.write_all(&node.head(id, kind, overflow))?;
         self.sink.write_all(&node.data)?;
         self.sink.write_all(&self.zeros[..pages * self.page_size - node.size()])?;
@@ -57,6 +86,13 @@ struct Node {
     elements: Vec<Element>,
     /// The concatenated keys and values.
     data: Vec<u8>,
+}
+
+/// The top of a tree whose other nodes are written.
+#[derive(Debug)]
+pub(super) struct RootNode {
+    node: Node,
+    kind: u16,
 }
 
 /// An element whose position is not known yet.
@@ -183,17 +219,15 @@ impl Tree {
         small.then(|| [self.leaf.head(0, LEAF, 0).as_slice(), &self.leaf.data].concat())
     }
 
-    /// Writes the incomplete pages and returns the root's id.
-    pub(super) fn finish<W: Write>(self, pages: &mut Pages<W>) -> Result<u64> {
-        let mut id = pages.write(&self.leaf, LEAF)?;
-        let mut first = self.leaf.first_key().to_vec();
+    /// Writes the incomplete pages below the root, and returns the root.
+    pub(super) fn finish<W: Write>(self, pages: &mut Pages<W>) -> Result<RootNode> {
+        let mut top = RootNode { node: self.leaf, kind: LEAF };
         // The last child joins even a full branch, because bbolt panics when it rebalances an only child.
         for mut branch in self.branches {
-            branch.push_child(&first, id)?;
-            id = pages.write(&branch, BRANCH)?;
-            first = branch.first_key().to_vec();
+            branch.push_child(top.node.first_key(), pages.write(&top.node, top.kind)?)?;
+            top = RootNode { node: branch, kind: BRANCH };
         }
-        Ok(id)
+        Ok(top)
     }
 }
 

@@ -130,7 +130,7 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
-    use crate::{Export, RangeOptions};
+    use crate::{Export, ExportSizes, RangeOptions};
 
     fn key(n: usize) -> Bytes {
         format!("key\0{n:04}{:0200}", 0).into()
@@ -188,6 +188,8 @@ mod tests {
                 let view = backend.read().unwrap();
                 let mut export = Export::new(&*view).unwrap();
                 let exported = std::iter::from_fn(|| export.next_record().unwrap().map(drop)).count();
+                let mut sizes = ExportSizes::new(&*view).unwrap();
+                assert_eq!(std::iter::from_fn(|| sizes.next_lengths().unwrap()).count(), exported);
                 let all = reader.range(&RangeOptions::prefix("")).unwrap();
                 (exported, reader.hash_kv(0).unwrap(), reader.changes(1, 9, usize::MAX).unwrap(), all)
             };

@@ -6,8 +6,10 @@
 //! entry is computed from each record, and [`live`](self::live) finds the superseded change.
 
 mod live;
+mod sizes;
 
 use self::live::Live;
+pub use self::sizes::ExportSizes;
 use crate::history::corrupt_record;
 use crate::key_value::KeyValue;
 use crate::meta::{Saved, State};
@@ -305,7 +307,17 @@ mod tests {
         while let Some((key, value)) = export.next_record().unwrap() {
             records.push((key.to_vec(), value.to_vec()));
         }
+        check_sizes(&*view, &records);
         (records, export.scheduled, export.finished)
+    }
+
+    fn check_sizes(view: &dyn ReadTx, records: &Records) {
+        let mut sizes = ExportSizes::new(view).unwrap();
+        let mut indexed: Vec<_> = std::iter::from_fn(|| sizes.next_lengths().unwrap()).collect();
+        let mut exported: Vec<_> = records.iter().map(|(key, value)| (key.len(), value.len())).collect();
+        indexed.sort_unstable();
+        exported.sort_unstable();
+        assert_eq!(indexed, exported);
     }
 
     fn import(

@@ -142,7 +142,7 @@ pub use bulk_delete::BulkDelete;
 pub use commit::{Change, ChangeKind, Changes, Commit};
 pub use compaction::Compaction;
 pub use error::{Error, Result};
-pub use exchange::{Export, Import, Imported, raise_revision};
+pub use exchange::{Export, ExportSizes, Import, Imported, raise_revision};
 pub use hash::KvHash;
 #[doc(hidden)]
 pub use history_size::HistorySize;

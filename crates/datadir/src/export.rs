@@ -30,7 +30,7 @@ pub fn write<W: Write>(view: &dyn ReadTx, writer: Writer<W>) -> Result<(W, Shape
 /// # Errors
 /// Reading the backend or writing the file failed, or the backend is corrupt.
 pub fn write_with_hash<W: Write>(view: &dyn ReadTx, open: impl FnOnce(u64) -> io::Result<W>) -> Result<()> {
-    snapshot::write_with_hash(view, &cluster_records(view)?, io::sink(), open)?;
+    snapshot::write_with_hash(view, &cluster_records(view)?, &|| Ok(()), open)?;
     Ok(())
 }
 

@@ -47,8 +47,7 @@ fn write(
     margin_max: u64,
     is_cancelled: &dyn Fn() -> bool,
 ) -> snapshot::Result<i64> {
-    let discard = Cancellable { stream: io::sink(), is_cancelled };
-    snapshot::write_with_hash(view, &ClusterRecords::default(), discard, |length| {
+    snapshot::write_with_hash(view, &ClusterRecords::default(), &|| check_cancelled(is_cancelled), |length| {
         let mut stream =
             PacedWriter::new(partial.file(), 0..=margin_max, || host::free_disk_bytes(partial.path()));
         stream.reserve(length)?;
@@ -71,6 +70,10 @@ pub(crate) fn snapshot_failure(
     }
 }
 
+fn check_cancelled(is_cancelled: &dyn Fn() -> bool) -> io::Result<()> {
+    if is_cancelled() { Err(io::Error::other("cancelled")) } else { Ok(()) }
+}
+
 /// A stream that fails once its caller has gone.
 pub(crate) struct Cancellable<'a, S> {
     pub(crate) stream: S,
@@ -79,7 +82,8 @@ pub(crate) struct Cancellable<'a, S> {
 
 impl<S> Cancellable<'_, S> {
     fn stream(&mut self) -> io::Result<&mut S> {
-        if (self.is_cancelled)() { Err(io::Error::other("cancelled")) } else { Ok(&mut self.stream) }
+        check_cancelled(self.is_cancelled)?;
+        Ok(&mut self.stream)
     }
 }
 

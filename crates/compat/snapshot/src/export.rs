@@ -11,7 +11,7 @@ use crate::buckets::{
     ALARM, AUTH, AUTH_ROLES, AUTH_USERS, CLUSTER, FINISHED_COMPACT_REV, KEY, LEASE, MEMBERS, MEMBERS_REMOVED,
     META, PREFIX_QUOTAS, SCHEDULED_COMPACT_REV,
 };
-use crate::{Error, HashingSink, Result};
+use crate::{Error, HashingSink, Result, key_bucket};
 
 /// The version of etcd's storage format that is written. etcd 3.4 panics on a higher one, and 3.6 and 3.7 raise this one.
 pub const STORAGE_VERSION: &str = "3.5.0";
@@ -53,19 +53,35 @@ pub struct Written<W> {
 
 /// Writes a whole snapshot with its hash, and returns its revision.
 ///
-/// The first pages depend on all others, so the tables are read twice. The first pass only measures. It writes to
-/// `discard`, which can cancel it with an error. `open` then gets the length without the hash, and returns the sink.
+/// The first pages depend on all others, so a first pass measures the file, usually without reading the values of the keys.
+/// `check_cancelled` can end that pass with an error. `open` then gets the length without the hash, and returns the sink.
 pub fn write_with_hash<W: Write>(
     view: &dyn ReadTx,
     cluster: &ClusterRecords,
-    discard: impl Write,
+    check_cancelled: &dyn Fn() -> io::Result<()>,
     open: impl FnOnce(u64) -> io::Result<W>,
 ) -> Result<i64> {
-    let shape = write(view, cluster, Writer::new(discard)?)?.shape;
+    let shape = measure(view, cluster, check_cancelled)?;
     let sink = HashingSink::new(open(shape.len_bytes()).map_err(boltdb::Error::Io)?);
     let written = write(view, cluster, Writer::with_shape(sink, shape)?)?;
     written.sink.finish().map_err(boltdb::Error::Io)?;
     Ok(written.revision)
+}
+
+/// Finds a shape that has room for all that [`write()`] writes.
+fn measure(
+    view: &dyn ReadTx,
+    cluster: &ClusterRecords,
+    check_cancelled: &dyn Fn() -> io::Result<()>,
+) -> Result<Shape> {
+    let mut size = key_bucket::measure(view, check_cancelled)?;
+    // The empty record of a raised revision may follow.
+    size.add(Revision::default().etcd_key().len(), 0);
+    let mut writer = Writer::measure();
+    before_keys(&mut writer, view, cluster)?;
+    writer.reserve(KEY, &size)?;
+    after_keys(&mut writer, view, cluster, &Export::new(view)?)?;
+    Ok(writer.finish()?.1)
 }
 
 /// Writes all of etcd's buckets. The memory does not depend on the number of keys.
@@ -74,11 +90,7 @@ pub fn write<W: Write>(
     cluster: &ClusterRecords,
     mut writer: Writer<W>,
 ) -> Result<Written<W>> {
-    sorted(&mut writer, ALARM, &cluster.alarms)?;
-    sorted(&mut writer, AUTH, &auth(view)?)?;
-    copied(&mut writer, AUTH_ROLES, view, Table::AuthRoles)?;
-    copied(&mut writer, AUTH_USERS, view, Table::AuthUsers)?;
-    writer.bucket(CLUSTER)?;
+    before_keys(&mut writer, view, cluster)?;
     writer.bucket(KEY)?;
     let mut export = Export::new(view)?;
     let mut reached = export.finished;
@@ -91,15 +103,33 @@ pub fn write<W: Write>(
     if export.revision() > reached.max(1) {
         writer.put(&Revision::new(export.revision(), 0).etcd_key(), &[])?;
     }
-    leases(&mut writer, view)?;
-    sorted(&mut writer, MEMBERS, &cluster.members)?;
-    sorted(&mut writer, MEMBERS_REMOVED, &cluster.removed)?;
-    sorted(&mut writer, META, &meta(cluster, &export))?;
-    if !cluster.quotas.is_empty() {
-        sorted(&mut writer, PREFIX_QUOTAS, &cluster.quotas)?;
-    }
+    after_keys(&mut writer, view, cluster, &export)?;
     let (sink, shape) = writer.finish()?;
     Ok(Written { sink, shape, revision: reached.max(export.revision()) })
+}
+
+fn before_keys<W: Write>(writer: &mut Writer<W>, view: &dyn ReadTx, cluster: &ClusterRecords) -> Result<()> {
+    sorted(writer, ALARM, &cluster.alarms)?;
+    sorted(writer, AUTH, &auth(view)?)?;
+    copied(writer, AUTH_ROLES, view, Table::AuthRoles)?;
+    copied(writer, AUTH_USERS, view, Table::AuthUsers)?;
+    Ok(writer.bucket(CLUSTER)?)
+}
+
+fn after_keys<W: Write>(
+    writer: &mut Writer<W>,
+    view: &dyn ReadTx,
+    cluster: &ClusterRecords,
+    export: &Export<'_>,
+) -> Result<()> {
+    leases(writer, view)?;
+    sorted(writer, MEMBERS, &cluster.members)?;
+    sorted(writer, MEMBERS_REMOVED, &cluster.removed)?;
+    sorted(writer, META, &meta(cluster, export))?;
+    if !cluster.quotas.is_empty() {
+        sorted(writer, PREFIX_QUOTAS, &cluster.quotas)?;
+    }
+    Ok(())
 }
 
 fn sorted<W: Write>(writer: &mut Writer<W>, bucket: &[u8], records: &SortedRecords) -> Result<()> {

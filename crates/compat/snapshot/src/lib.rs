@@ -8,6 +8,7 @@ mod error;
 mod export;
 mod hash;
 mod import;
+mod key_bucket;
 
 pub use self::{
     error::{Error, Result},

@@ -43,6 +43,8 @@ impl ReadTx for Selection<'_> {
         let records = self.state.scan(table, from, to)?;
         Ok(match table {
             Table::Rev => Box::new(SelectedRecords { records, changes: self.changes.iter() }),
+            // The index would size the snapshot for all keys. Without it, the snapshot measures the selected records.
+            Table::Index => Box::new(SelectedRecords { records, changes: Iter::default() }),
             _ => records,
         })
     }
@@ -65,5 +67,32 @@ impl Cursor for SelectedRecords<'_> {
         while self.changes.clone().next().is_some_and(|change| change.to_bytes().as_slice() < key) {
             self.changes.next();
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use backend::{Backend as _, MemBackend};
+    use mvcc::{LeaseId, Store};
+
+    use super::*;
+
+    #[test]
+    fn a_snapshot_of_some_keys_has_no_room_for_the_others() {
+        let backend = Arc::new(MemBackend::new());
+        let mut store = Store::open(backend.clone()).unwrap();
+        let mut txn = store.write();
+        for number in 0..100 {
+            txn.put(format!("key{number}").into(), vec![7; 10_000].into(), LeaseId::NONE).unwrap();
+        }
+        txn.commit().unwrap();
+        let changes = BTreeSet::from([Revision::new(2, 3), Revision::new(2, 70)]);
+        let keys = OutdatedKeys { changes, has_losses: false };
+        let state = backend.read().unwrap();
+        let mut file = Vec::new();
+        crate::write_snapshot_with_hash(&keys.select(&*state), |_| Ok(&mut file)).unwrap();
+        assert!((20_000..50_000).contains(&file.len()), "{}", file.len());
     }
 }

@@ -1,6 +1,6 @@
 //! The Snapshot method: sends the whole state as an etcd database file in pieces, followed by its hash.
 //!
-//! A separate thread writes the file twice from the same view: first to measure its size, and then into the
+//! A separate thread measures the file, and then writes it from the same view into the
 //! pieces. Only a few pieces wait for the client, so the memory does not depend on the size of the state.
 //! Writes continue meanwhile.
 //!

@@ -13,7 +13,7 @@ use super::unit_command::UnitCommand;
 
 const BY_HAND: &str = "follow \"Roll back to etcd\" in migration.md";
 const DEFAULT_QUOTA_BYTES: u64 = 2 << 30;
-/// A value of just over 2 kB takes a whole page of etcd's database.
+/// The smallest records take nearly twice their size in etcd's database.
 const GROWTH: u64 = 2;
 /// etcd allocates two segments of its log in advance.
 const WAL_BYTES: u64 = 128_000_000;

@@ -14,9 +14,9 @@ use std::time::Duration;
 
 use api::etcdserverpb::SnapshotResponse;
 use backend::Backend;
-use bytes::BytesMut;
 use host::Host;
 use prost::Message as _;
+use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint, key_len};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
@@ -32,6 +32,8 @@ use crate::member::MemberState;
 const PIECE_BYTES: usize = 32 << 10;
 /// The thread hands its pieces over in batches of this size, because each hand-over wakes it.
 const BATCH_BYTES: usize = 8 * PIECE_BYTES;
+/// The number of the field `blob` in a `SnapshotResponse`.
+const BLOB_FIELD: u32 = 3;
 /// The progress is logged after this many bytes.
 const REPORT_BYTES: u64 = 1 << 30;
 /// How long a client may read nothing while others wait.
@@ -112,7 +114,7 @@ fn send(backend: &dyn Backend, client: &Client) -> crate::Result<()> {
     datadir::write_snapshot_with_hash(&*view, |length| {
         total_bytes = length;
         tracing::info!(total_bytes, "sending database snapshot to client");
-        Ok(SnapshotPieces { piece: BytesMut::new(), batch: Vec::new(), remaining: length, client })
+        Ok(SnapshotPieces::new(length, client))
     })?;
     tracing::info!(total_bytes, "successfully sent database snapshot to client");
     Ok(())
@@ -120,36 +122,46 @@ fn send(backend: &dyn Backend, client: &Client) -> crate::Result<()> {
 
 /// Splits the file into pieces and sends them. As in etcd, the hash has a piece of its own.
 struct SnapshotPieces<'a> {
-    piece: BytesMut,
-    /// The framed pieces that are not handed over yet.
+    /// The framed pieces that are not handed over yet. The last one may be incomplete.
     batch: Vec<u8>,
-    /// The number of bytes before the hash that are not sent yet.
+    /// The number of bytes that the last piece still lacks.
+    missing: usize,
+    /// The number of bytes between the end of the last piece and the hash.
     remaining: u64,
+    /// The encoded fields that follow the bytes of each piece.
+    tail: Vec<u8>,
     client: &'a Client,
 }
 
-impl SnapshotPieces<'_> {
-    fn end_piece(&mut self) {
-        if self.piece.is_empty() {
-            return;
-        }
-        let blob = self.piece.split().freeze();
-        let remaining_bytes = self.remaining.saturating_sub(blob.len() as u64);
+impl<'a> SnapshotPieces<'a> {
+    fn new(length: u64, client: &'a Client) -> Self {
+        let tail =
+            SnapshotResponse { version: datadir::STORAGE_VERSION.to_owned(), ..SnapshotResponse::default() };
+        Self { batch: Vec::new(), missing: 0, remaining: length, tail: tail.encode_to_vec(), client }
+    }
+
+    /// Encodes what precedes the bytes of a piece, so that these are copied only once.
+    fn begin_piece(&mut self, length: usize) {
+        let remaining_bytes = self.remaining.saturating_sub(length as u64);
         if remaining_bytes / REPORT_BYTES < self.remaining / REPORT_BYTES {
             tracing::info!(remaining_bytes, "a client is receiving its snapshot");
         }
         self.remaining = remaining_bytes;
-        let version = datadir::STORAGE_VERSION.to_owned();
-        let response = SnapshotResponse { header: None, remaining_bytes, blob, version };
+        self.missing = length;
         if self.batch.is_empty() {
             self.batch.reserve(BATCH_BYTES + PIECE_BYTES);
         }
-        self.batch.extend(frame::prefix(response.encoded_len()));
-        response.encode(&mut self.batch).expect("a vector grows as needed");
+        let head = SnapshotResponse { remaining_bytes, ..SnapshotResponse::default() };
+        let blob_len = key_len(BLOB_FIELD) + encoded_len_varint(length as u64) + length;
+        self.batch.extend(frame::prefix(head.encoded_len() + blob_len + self.tail.len()));
+        head.encode(&mut self.batch).expect("a vector grows as needed");
+        encode_key(BLOB_FIELD, WireType::LengthDelimited, &mut self.batch);
+        encode_varint(length as u64, &mut self.batch);
     }
 
+    /// Hands the batch over, unless its last piece is incomplete.
     fn send(&mut self) -> io::Result<()> {
-        if !self.batch.is_empty() {
+        if !self.batch.is_empty() && self.missing == 0 {
             let room = self
                 .client
                 .sender
@@ -163,14 +175,22 @@ impl SnapshotPieces<'_> {
 
 impl Write for SnapshotPieces<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let length = match usize::try_from(self.remaining) {
-            Ok(last @ 1..PIECE_BYTES) => last,
-            _ => PIECE_BYTES,
-        };
-        let taken = bytes.len().min(length - self.piece.len());
-        self.piece.extend_from_slice(&bytes[..taken]);
-        if self.piece.len() == length {
-            self.end_piece();
+        if bytes.is_empty() {
+            return Ok(0);
+        }
+        if self.missing == 0 {
+            // The hash follows the file, and arrives in one write.
+            let length = match self.remaining {
+                0 => bytes.len(),
+                remaining => usize::try_from(remaining).unwrap_or(usize::MAX),
+            };
+            self.begin_piece(length.min(PIECE_BYTES));
+        }
+        let taken = bytes.len().min(self.missing);
+        self.batch.extend_from_slice(&bytes[..taken]);
+        self.missing -= taken;
+        if self.missing == 0 {
+            self.batch.extend_from_slice(&self.tail);
         }
         if self.batch.len() >= BATCH_BYTES {
             self.send()?;
@@ -179,7 +199,6 @@ impl Write for SnapshotPieces<'_> {
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        self.end_piece();
         self.send()
     }
 }
@@ -207,6 +226,38 @@ mod tests {
 
     async fn next(stream: &mut FutureFrames) -> Option<Framed> {
         poll_fn(|cx| stream.poll_frames(cx)).await
+    }
+
+    #[test]
+    fn pieces_are_encoded_as_whole_messages_would_be() {
+        for length in [1, PIECE_BYTES, BATCH_BYTES + 4096] {
+            let file: Vec<u8> = (0..=250).cycle().take(length).collect();
+            let hash = [9; 32];
+            let (sender, mut batches) = mpsc::channel(10);
+            let connection = ConnectionId::new(1);
+            let client =
+                Client { sender, turns: Pool::new(1), connection, stall_timeout: READ_STALL_TIMEOUT };
+            let mut pieces = SnapshotPieces::new(length as u64, &client);
+            for part in file.chunks(5000).chain([&hash[..]]) {
+                pieces.write_all(part).unwrap();
+            }
+            pieces.flush().unwrap();
+            let mut sent = Vec::new();
+            while let Ok(batch) = batches.try_recv() {
+                sent.extend_from_slice(&batch.unwrap());
+            }
+            let mut expected = Vec::new();
+            let mut remaining_bytes = length as u64;
+            for blob in file.chunks(PIECE_BYTES).chain([&hash[..]]) {
+                remaining_bytes = remaining_bytes.saturating_sub(blob.len() as u64);
+                let version = datadir::STORAGE_VERSION.to_owned();
+                let response =
+                    SnapshotResponse { header: None, remaining_bytes, blob: blob.to_vec().into(), version };
+                expected.extend(frame::prefix(response.encoded_len()));
+                response.encode(&mut expected).unwrap();
+            }
+            assert!(sent == expected, "{length}");
+        }
     }
 
     /// Each client that had stopped reading its snapshot blocked a thread forever, until no thread was left

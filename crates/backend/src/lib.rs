@@ -77,6 +77,7 @@ pub trait Backend: fmt::Debug + Send + Sync + 'static {
     fn multi_get(&self, table: Table, keys: &[&[u8]]) -> Result<Vec<Option<Bytes>>>;
 
     /// Like [`get`](Self::get), but never waits for the disk. `None` means that only `get` can tell, and is the default.
+    /// The page cache counts as memory, so a call may cost a system call and the decompression of a block.
     fn get_in_memory(&self, _table: Table, _key: &[u8]) -> Option<Bytes> {
         None
     }

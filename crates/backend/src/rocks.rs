@@ -309,9 +309,7 @@ impl Backend for DiskBackend {
     }
 
     fn get_in_memory(&self, table: Table, key: &[u8]) -> Option<Bytes> {
-        let mut options = ReadOptions::default();
-        options.set_read_tier(ReadTier::BlockCache);
-        owned(self.db.get_pinned_cf_opt(self.family(table), key, &options)).ok()?
+        owned(self.db.get_pinned_cf_opt(self.family(table), key, &rocksdb::without_waiting())).ok()?
     }
 
     fn get_in_parallel(&self, table: Table, keys: &[&[u8]]) -> Result<Vec<Option<Bytes>>> {

@@ -53,8 +53,11 @@ const CHECKSUM: [&str; 2] = ["rocksdb/util/crc32c.cc", "rocksdb/util/crc32c_arm6
 /// RocksDB's source of all calls that sync a file or a directory.
 const SYNCS: &str = "rocksdb/env/io_posix.cc";
 
+/// RocksDB's source of the cache of open files. It is patched, but still counts for the size of its group.
+const TABLE_CACHE: &str = "rocksdb/db/table_cache.cc";
+
 /// The changes to RocksDB's sources: a file, its text, and the replacement. They affect only performance.
-const PATCHES: [(&str, &str, &str); 2] = [
+const PATCHES: [(&str, &str, &str); 3] = [
     // With a limit of open files, RocksDB counts the tombstones of only 20 files after each compaction and at the start, and
     // never the tombstones of the other files. The backend needs these counts: without them, each compaction of the
     // history rewrites most of a store of over 2.5 GB. So the limit applies only to the last level, which has most
@@ -71,6 +74,13 @@ const PATCHES: [(&str, &str, &str); 2] = [
         "kBytesNotSyncRange =\n        1024 * 1024;",
         "kBytesNotSyncRange = 0;",
     ),
+    // A read with a timeout opens no file. Our file system cannot ensure that, because the read would first wait for the
+    // lock of another thread that opens the file.
+    (
+        TABLE_CACHE,
+        "if (no_io) {\n      s = Status::Incomplete(",
+        "if (no_io || ro.io_timeout.count() > 0) {\n      s = Status::Incomplete(",
+    ),
 ];
 
 /// Our own subclass of RocksDB's file system.
@@ -80,6 +90,7 @@ fn main() -> io::Result<()> {
     println!("cargo::rerun-if-changed=build.rs");
     println!("cargo::rerun-if-changed=checksum");
     println!("cargo::rerun-if-changed={RETRYING_ENV}");
+    println!("cargo::rerun-if-changed=src/page_cache_file.h");
     println!("cargo::rustc-check-cfg=cfg(has_sources)");
     println!("cargo::rerun-if-env-changed=ROCKSDB_LIB_DIR");
     println!("cargo::rerun-if-env-changed=ROCKSDB_COMPILE");
@@ -172,7 +183,8 @@ fn compile(sources: &Path) -> io::Result<()> {
     let files = list.lines().map(str::trim).filter(|file| !matches!(*file, "" | "util/build_version.cc"));
     let files = files.map(|file| format!("rocksdb/{file}")).filter(|file| !CHECKSUM.contains(&file.as_str()));
     let files = files.filter(|file| !(is_macos() && file == SYNCS));
-    let files = files.filter(|file| PATCHES.iter().all(|(patched, ..)| file != patched));
+    let files =
+        files.filter(|file| file == TABLE_CACHE || PATCHES.iter().all(|(patched, ..)| file != patched));
     let is_level_1 = variable("OPT_LEVEL") == "1";
     let at_a_time = if is_level_1 { AT_A_TIME_AT_LEVEL_1 } else { AT_A_TIME };
     let is_unused =
@@ -197,8 +209,9 @@ fn compile(sources: &Path) -> io::Result<()> {
 /// Writes one source file for each group of files, and returns their names.
 fn join(sources: &Path, prefix: &str, groups: Chunks<'_, String>) -> io::Result<Vec<String>> {
     let write = |(number, group): (usize, &[String])| {
+        let files = group.iter().filter(|file| *file != TABLE_CACHE);
         let includes: String =
-            group.iter().map(|file| format!("#include \"{}\"\n", sources.join(file).display())).collect();
+            files.map(|file| format!("#include \"{}\"\n", sources.join(file).display())).collect();
         let together = format!("{prefix}{number}.cc");
         fs::write(&together, includes).map(|()| together)
     };

@@ -1,4 +1,6 @@
 mod damage;
+#[cfg(target_os = "linux")]
+mod page_cache;
 
 use std::fs;
 use std::sync::Arc;
@@ -14,6 +16,12 @@ fn put(backend: &DiskBackend, key: &[u8], value: &[u8]) {
     tx.put(Table::Rev, key, value);
     tx.put(Table::Meta, b"last", key);
     backend.commit(tx).unwrap();
+}
+
+fn is_in_block_cache(backend: &DiskBackend, key: &[u8]) -> bool {
+    let mut options = ReadOptions::default();
+    options.set_read_tier(ReadTier::BlockCache);
+    matches!(backend.db.get_pinned_cf_opt(backend.family(Table::Rev), key, &options), Ok(Some(_)))
 }
 
 /// Copies the files as they are now, without the data in memory, as a crash would leave them.
@@ -407,17 +415,16 @@ fn an_incomplete_checkpoint_is_rejected_without_a_change() {
     assert_eq!(open(&live).get(Table::Rev, b"2").unwrap().unwrap(), "two");
 }
 
-/// RocksDB kept every table file open, a file for 64 MB of data. From 9 GB on, a member at its limit of
-/// connections had no descriptors left and stopped.
 #[cfg(target_os = "linux")]
-#[test]
-fn table_files_beyond_the_limit_are_closed() {
-    const LIMIT: u32 = 20;
-    let dir = tempfile::tempdir().unwrap();
+const OPEN_FILES: u32 = 20;
+
+/// A backend with a file for each of its records, all of which have been read.
+#[cfg(target_os = "linux")]
+fn with_more_files_than_descriptors(dir: &Path) -> DiskBackend {
     let options = Options::default();
-    let generation = Generation::current(dir.path()).unwrap();
+    let generation = Generation::current(dir).unwrap();
     let db = DB::open_cf_descriptors(
-        &options.database(&generation.dir(), LIMIT),
+        &options.database(&generation.dir(), OPEN_FILES),
         generation.dir(),
         options.tables(false),
     )
@@ -425,22 +432,36 @@ fn table_files_beyond_the_limit_are_closed() {
     let backend = DiskBackend::new(db, generation, options);
     // Otherwise a flush merges the small files.
     backend.paused.store(true, Ordering::Relaxed);
-    let is_table =
-        |path: &Path| path.starts_with(dir.path()) && path.extension().is_some_and(|kind| kind == "sst");
-    for number in 0..3 * LIMIT {
+    for number in 0..3 * OPEN_FILES {
         put(&backend, &number.to_be_bytes(), b"value");
         backend.flush().unwrap();
     }
-    for number in 0..3 * LIMIT {
+    for number in 0..3 * OPEN_FILES {
         assert_eq!(backend.get(Table::Rev, &number.to_be_bytes()).unwrap().unwrap(), "value");
     }
-    let files = backend.db.live_files().unwrap().len();
-    assert!(files > 2 * LIMIT as usize, "{files} files are too few to tell");
+    backend
+}
+
+/// The table files below a directory that this process has open.
+#[cfg(target_os = "linux")]
+fn open_tables(dir: &Path) -> Vec<PathBuf> {
+    let is_table = |path: &Path| path.starts_with(dir) && path.extension().is_some_and(|kind| kind == "sst");
     let open = fs::read_dir("/proc/self/fd").unwrap();
     // A descriptor that is closed meanwhile names nothing.
-    let open = open.filter_map(|file| fs::read_link(file.unwrap().path()).ok()).filter(|path| is_table(path));
-    let open = open.count();
-    assert!(open <= LIMIT as usize, "{open} of {files} files are open");
+    open.filter_map(|file| fs::read_link(file.unwrap().path()).ok()).filter(|path| is_table(path)).collect()
+}
+
+/// RocksDB kept every table file open, a file for 64 MB of data. From 9 GB on, a member at its limit of
+/// connections had no descriptors left and stopped.
+#[cfg(target_os = "linux")]
+#[test]
+fn table_files_beyond_the_limit_are_closed() {
+    let dir = tempfile::tempdir().unwrap();
+    let backend = with_more_files_than_descriptors(dir.path());
+    let files = backend.db.live_files().unwrap().len();
+    assert!(files > 2 * OPEN_FILES as usize, "{files} files are too few to tell");
+    let open = open_tables(dir.path()).len();
+    assert!(open <= OPEN_FILES as usize, "{open} of {files} files are open");
 }
 
 /// Regression: the list of files grew with each flush, up to a gigabyte.
@@ -488,7 +509,7 @@ fn a_list_caches_only_the_blocks_of_small_records_and_only_in_free_room() {
         }
         backend.commit(tx).and_then(|()| backend.flush()).unwrap();
         assert_eq!(backend.multi_get(Table::Rev, &keys).unwrap().iter().flatten().count(), keys.len());
-        keys.iter().filter(|key| backend.get_in_memory(Table::Rev, key).is_some()).count()
+        keys.iter().filter(|key| is_in_block_cache(&backend, key)).count()
     };
     assert_eq!([1000, 8000].map(|bytes| cached(bytes, 64 << 20) / 100), [19, 0]);
     assert!((500..1500).contains(&cached(1000, 2 << 20)));

@@ -33,3 +33,19 @@ pub fn wait_for_descriptors(options: &mut Options, timeout: std::time::Duration)
         });
     }
 }
+
+/// The options of a `get` that fails instead of waiting for the disk. It reads the memtables and the block cache. It also
+/// reads the page cache of open files, unless the file system lacks `RWF_NOWAIT` or RocksDB is prebuilt.
+///
+/// The database needs the file system that [`wait_for_descriptors`] sets.
+#[must_use]
+pub fn without_waiting() -> ReadOptions {
+    let mut options = ReadOptions::default();
+    if cfg!(has_sources) {
+        // Any timeout has that meaning for `page_cache_file.h`, and for our patch of the cache of open files.
+        options.set_io_timeout(1);
+    } else {
+        options.set_read_tier(ReadTier::BlockCache);
+    }
+    options
+}

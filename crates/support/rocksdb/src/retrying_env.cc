@@ -1,6 +1,8 @@
 // A file system that passes each call that needs a file descriptor through a function of retrying_env.rs.
+// It opens each table file as a PageCacheFile.
 #include <functional>
 
+#include "page_cache_file.h"
 #include "rocksdb/env.h"
 #include "rocksdb/file_system.h"
 
@@ -31,7 +33,6 @@ class RetryingFileSystem : public FileSystemWrapper {
     return Run([&] { return target()->method(path, options, result, debug); });                           \
   }
   RETRIED(NewSequentialFile, FileOptions, std::unique_ptr<FSSequentialFile>)
-  RETRIED(NewRandomAccessFile, FileOptions, std::unique_ptr<FSRandomAccessFile>)
   RETRIED(NewWritableFile, FileOptions, std::unique_ptr<FSWritableFile>)
   RETRIED(ReopenWritableFile, FileOptions, std::unique_ptr<FSWritableFile>)
   RETRIED(NewRandomRWFile, FileOptions, std::unique_ptr<FSRandomRWFile>)
@@ -41,6 +42,15 @@ class RetryingFileSystem : public FileSystemWrapper {
   RETRIED(GetChildrenFileAttributes, IOOptions, std::vector<FileAttributes>)
   RETRIED(IsDirectory, IOOptions, bool)
   RETRIED(LockFile, IOOptions, FileLock*)
+
+  IOStatus NewRandomAccessFile(const std::string& path, const FileOptions& options,
+                               std::unique_ptr<FSRandomAccessFile>* result, IODebugContext* debug) override {
+    IOStatus status = Run([&] { return target()->NewRandomAccessFile(path, options, result, debug); });
+    if (status.ok() && !options.use_mmap_reads) {
+      *result = std::make_unique<PageCacheFile>(std::move(*result));
+    }
+    return status;
+  }
 
   // RocksDB renames the old file only after it has opened that file.
   IOStatus ReuseWritableFile(const std::string& path, const std::string& old_path, const FileOptions& options,

@@ -1,5 +1,9 @@
 //! Forwards TCP connections to the members of a cluster.
 
+mod copy;
+#[cfg(target_os = "linux")]
+mod pipes;
+
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 use std::sync::Arc;
@@ -7,11 +11,10 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 use std::{fmt, io};
 
-use tokio::io::{AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
-use tokio::net::tcp::ReadHalf;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 
+use self::copy::Copier;
 use crate::accept::accept;
 use crate::discovery;
 use crate::error::{Error, Result};
@@ -21,8 +24,6 @@ use crate::flags::GatewayOptions;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The time between attempts to reach members again if the options set none, as in etcd.
 const RETRY_DELAY: Duration = Duration::from_secs(5 * 60);
-/// What one direction of a connection holds while its receiver stalls. A connection stays below 128 KiB with both.
-const BUFFER_BYTES: usize = 56 * 1024;
 
 /// A running gateway. Dropping it closes all its connections.
 #[derive(Debug)]
@@ -67,33 +68,24 @@ impl Gateway {
 
 async fn serve(listener: TcpListener, members: Arc<Endpoints>) {
     let mut connections = JoinSet::new();
+    let copier = Arc::new(Copier::default());
     loop {
         tokio::select! {
-            (client, _) = accept(&listener) => drop(connections.spawn(forward(client, members.clone()))),
+            (client, _) = accept(&listener) => drop(connections.spawn(forward(client, members.clone(), copier.clone()))),
             Some(_) = connections.join_next() => {}
         }
     }
 }
 
 /// Forwards a connection until both sides have closed it, or one is broken.
-async fn forward(mut client: TcpStream, members: Arc<Endpoints>) {
+async fn forward(mut client: TcpStream, members: Arc<Endpoints>, copier: Arc<Copier>) {
     let Some(mut member) = members.connect().await else { return };
     let (from_client, to_client) = client.split();
     let (from_member, to_member) = member.split();
-    if let Err(error) = tokio::try_join!(copy(from_client, to_member), copy(from_member, to_client)) {
+    if let Err(error) =
+        tokio::try_join!(copier.copy(from_client, to_member), copier.copy(from_member, to_client))
+    {
         tracing::debug!(%error, "connection broke");
-    }
-}
-
-/// Copies one direction until it ends. Unlike tokio's `copy`, it has a buffer only while data flows.
-async fn copy(mut from: ReadHalf<'_>, mut to: impl AsyncWrite + Unpin) -> io::Result<()> {
-    loop {
-        from.readable().await?;
-        let mut buffer = Vec::with_capacity(BUFFER_BYTES);
-        if from.read_buf(&mut buffer).await? == 0 {
-            return to.shutdown().await;
-        }
-        to.write_all(&buffer).await?;
     }
 }
 
@@ -248,9 +240,6 @@ fn address(endpoint: &str) -> Result<String> {
 
 #[cfg(test)]
 mod tests {
-    use std::pin::Pin;
-    use std::task::{Context, Poll};
-
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
     use super::*;
@@ -309,39 +298,6 @@ mod tests {
         let (answer, sent) = tokio::join!(ask(&gateway), answer);
         sent.unwrap();
         assert_eq!(answer, "back");
-    }
-
-    /// Records the size of each write. A receiver that stalls leaves such a write in the gateway's memory.
-    struct WriteSizes(Vec<usize>);
-
-    impl AsyncWrite for WriteSizes {
-        fn poll_write(
-            mut self: Pin<&mut Self>,
-            _: &mut Context<'_>,
-            bytes: &[u8],
-        ) -> Poll<io::Result<usize>> {
-            self.0.push(bytes.len());
-            Poll::Ready(Ok(bytes.len()))
-        }
-
-        fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-            Poll::Ready(Ok(()))
-        }
-
-        fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-            Poll::Ready(Ok(()))
-        }
-    }
-
-    /// Regression: a client that stalled in a large response held 1 MiB.
-    #[tokio::test]
-    async fn a_fast_sender_fills_only_a_small_buffer() {
-        let response = vec![0; 16 << 20].leak();
-        let mut member = TcpStream::connect(server(response).await).await.unwrap();
-        let mut sizes = WriteSizes(Vec::new());
-        copy(member.split().0, &mut sizes).await.unwrap();
-        assert_eq!(sizes.0.iter().sum::<usize>(), 16 << 20);
-        assert!(sizes.0.iter().all(|size| *size < 64 * 1024), "{:?}", sizes.0.iter().max());
     }
 
     fn members(all: &[(u16, u16)]) -> Endpoints {

@@ -1,25 +1,24 @@
-//! Counts the rest of a range for clients that read an old revision in pages.
+//! Counts the keys of an old revision, from the current index and the [recent deletes](crate::recent_deletes).
 //!
-//! Each page states the number of keys up to the end of the range. Without a [pinned](crate::pins) index that
-//! takes a scan, so all pages together would take quadratic time. But an old revision never changes: a later
+//! Each page of a range states the number of keys up to its end. Without a [pinned](crate::pins) index that
+//! visits each key, so all pages together would take quadratic time. But an old revision never changes: a later
 //! page subtracts the keys that lie between an earlier page and itself. The pages need not be adjacent, because
-//! a client may send them to the members in turns. The first count takes the current index and undoes the changes since,
-//! if they are few.
+//! a client may send them to the members in turns.
 
 use std::collections::VecDeque;
 
 use bytes::Bytes;
 
-use crate::history::corrupt_record;
-use crate::key_value::KeyValue;
 use crate::options::Span;
 use crate::view::Shared;
-use crate::{Result, Revision, compaction, range};
+use crate::{Result, range};
 
 /// The maximum number of clients whose last count is kept.
 const COUNTS_MAX: usize = 32;
-/// A scan reads this many bytes of a value in the time of one step to the next record.
-const BYTES_PER_STEP: usize = 256;
+/// A count visits about this many recent deletes in the time that a scan of the disk needs to begin.
+const DELETES_PER_SEEK: usize = 2048;
+/// The same for each step of a scan to the next key.
+const DELETES_PER_STEP: usize = 64;
 
 /// The last counts, oldest first.
 #[derive(Debug, Default)]
@@ -53,33 +52,19 @@ impl Counts {
 }
 
 impl Shared {
-    /// The number of keys in a span at an old revision; `None` if a scan of the span is cheaper.
-    pub(crate) fn count_by_changes(&self, span: Span<'_>, revision: i64) -> Result<Option<usize>> {
+    /// The number of keys in a span at an old revision. `None` if the recent deletes do not reach back that far, or if a
+    /// scan of the span is cheaper.
+    pub(crate) fn count_in_memory(&self, span: Span<'_>, revision: i64) -> Option<usize> {
+        // The writer adds its deletes before it stores its view, so the list has all deletes of this view.
         let view = self.view.load();
-        let keys = range::ranks(&view.tree, span).len();
-        let now = view.revision;
-        drop(view);
-        if usize::try_from(now - revision).is_ok_and(|requests| requests >= keys) {
-            return Ok(None);
+        let deletes = self.deletes.lock().after(revision)?;
+        let ranks = range::ranks(&view.tree, span);
+        if deletes.len() > DELETES_PER_SEEK + DELETES_PER_STEP * ranks.len() {
+            return None;
         }
-        let mut steps = 0;
-        let mut created = 0;
-        let mut deleted = 0;
-        let rest =
-            compaction::scan(self, Revision::new(revision + 1, 0), now, usize::MAX, |_, record, place| {
-                let kv = KeyValue::decode(record.kv).ok_or_else(|| corrupt_record(place))?;
-                let is_inside = match span {
-                    Span::One(key) => kv.key == key,
-                    Span::From(key) => kv.key >= key,
-                    Span::Between(key, end) => (key..end).contains(&kv.key),
-                };
-                created += usize::from(is_inside && kv.version == 1);
-                deleted += usize::from(is_inside && record.tombstone);
-                steps += 1 + record.kv.len() / BYTES_PER_STEP;
-                Ok(steps <= keys)
-            })?;
-        self.check_compacted(revision)?;
-        Ok((keys + deleted).checked_sub(created).filter(|_| rest.is_none()))
+        let live = view.tree.iter(ranks.start).take(ranks.len());
+        let survivors = live.filter(|item| item.meta().create_revision <= revision).count();
+        Some(survivors + deletes.count(span, view.revision))
     }
 
     /// The number of keys from `key`, which is before `range_end`, up to that end at an old revision.

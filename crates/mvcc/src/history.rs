@@ -118,7 +118,7 @@ impl Shared {
     }
 
     pub(crate) fn count_at(&self, span: Span<'_>, revision: i64) -> Result<usize> {
-        if let Some(keys) = self.count_by_changes(span, revision)? {
+        if let Some(keys) = self.count_in_memory(span, revision) {
             return Ok(keys);
         }
         let mut keys = 0;

@@ -120,6 +120,7 @@ mod pins;
 mod preview;
 mod range;
 mod read;
+mod recent_deletes;
 mod record;
 mod restore;
 mod revision;

@@ -1,22 +1,28 @@
 //! Limits the memory that only makes reads faster.
 
-use crate::Reader;
+use crate::{Reader, recent_deletes};
 
 impl Reader {
-    /// The memory that old versions of the index take in addition to the [current one](Self::index_bytes).
+    /// The memory that old versions of the index take in addition to the [current one](Self::index_bytes). It includes
+    /// the recent deletes, which serve counts at old revisions.
     #[must_use]
     pub fn old_index_bytes(&self) -> u64 {
-        self.current.load().view.load().tree.memory_bytes_of_clones() as u64
+        let shared = self.current.load();
+        let delete_bytes = shared.deletes.lock().memory_bytes();
+        (shared.view.load().tree.memory_bytes_of_clones() + delete_bytes) as u64
     }
 
     /// Sets the budgets of the [value cache](crate::Store::open_with_cache), and of the old indexes that serve later pages
-    /// of a range. They hold until the store is replaced. This frees the excess at once.
+    /// of a range. The recent deletes get an eighth of the second budget, up to 4 MiB. The budgets hold until the store is
+    /// replaced. This frees the excess at once.
     pub fn limit_caches(&self, value_bytes: usize, old_index_bytes: usize) {
         let shared = self.current.load();
         shared.values.resize(value_bytes);
+        let delete_bytes = recent_deletes::BYTES_MAX.min(old_index_bytes / 8);
+        shared.deletes.lock().resize(delete_bytes);
         let view = shared.view.load();
         let mut pins = shared.pins.lock();
-        pins.bytes_max = Some(old_index_bytes);
+        pins.bytes_max = Some(old_index_bytes - delete_bytes);
         pins.trim(&view.tree);
     }
 

@@ -263,6 +263,14 @@ impl<'a> Span<'a> {
             _ => Self::Between(key, range_end),
         }
     }
+
+    pub(crate) fn contains(self, key: &[u8]) -> bool {
+        match self {
+            Self::One(only) => key == only,
+            Self::From(first) => key >= first,
+            Self::Between(first, end) => (first..end).contains(&key),
+        }
+    }
 }
 
 pub(crate) fn count(keys: usize) -> i64 {

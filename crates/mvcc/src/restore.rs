@@ -2,9 +2,12 @@
 //!
 //! An `index` entry has everything that the tree needs, and the newest entry of a key comes first. So opening
 //! uses one entry per key, skips the others, and reads no values. Each core reads a range of the keys.
+//!
+//! The load also finds the last delete, from which on the index can [count old revisions](crate::recent_deletes). A key
+//! that was created again hides its tombstone, so a skip stops at the first entry before the key's creation.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
 
 use backend::{Backend, Cursor, Table};
 
@@ -41,6 +44,14 @@ pub(crate) fn state(backend: &dyn Backend) -> Result<State> {
     Ok(state)
 }
 
+/// The result of a load.
+#[derive(Debug)]
+pub(crate) struct LoadedIndex {
+    pub(crate) tree: Tree,
+    /// No key was deleted after this revision. It is at least the compacted revision.
+    pub(crate) last_delete: i64,
+}
+
 /// What the threads of a load share.
 struct IndexLoad<'a> {
     backend: &'a dyn Backend,
@@ -49,15 +60,24 @@ struct IndexLoad<'a> {
     meter: Meter,
     /// The memory of the leaves that did not fit.
     discarded: AtomicUsize,
+    /// See [`LoadedIndex::last_delete`]. Each part raises it when it ends.
+    last_delete: AtomicI64,
 }
 
 /// Builds the index of the live keys, if it fits into `bytes_max`.
-pub(crate) fn tree(backend: &dyn Backend, revision: i64, bytes_max: usize) -> Result<Tree> {
+pub(crate) fn index(backend: &dyn Backend, state: State, bytes_max: usize) -> Result<LoadedIndex> {
     let threads = resources::ThreadBudget::of_process().cores.min(THREADS_MAX);
     let dividers = backend.dividers(Table::Index, threads)?;
     // All entries of a key belong to one part.
     let starts: Vec<_> = dividers.iter().filter_map(|entry| Some(index_entry::split(entry)?.0)).collect();
-    let load = &IndexLoad { backend, revision, bytes_max, meter: Meter::default(), discarded: 0.into() };
+    let load = &IndexLoad {
+        backend,
+        revision: state.revision,
+        bytes_max,
+        meter: Meter::default(),
+        discarded: 0.into(),
+        last_delete: state.scheduled.into(),
+    };
     let tree = std::thread::scope(|scope| {
         let starts = &starts;
         let spawn = |at: usize| scope.spawn(move || part(load, starts[at], starts.get(at + 1).copied()));
@@ -69,13 +89,13 @@ pub(crate) fn tree(backend: &dyn Backend, revision: i64, bytes_max: usize) -> Re
         Ok::<_, Error>(builder.finish())
     })?;
     match load.discarded.load(Ordering::Relaxed) {
-        0 => Ok(tree),
+        0 => Ok(LoadedIndex { tree, last_delete: load.last_delete.load(Ordering::Relaxed) }),
         discarded => Err(Error::OutOfMemory { bytes: discarded + tree.memory_bytes() }),
     }
 }
 
 fn part(load: &IndexLoad<'_>, from: &[u8], to: Option<&[u8]>) -> Result<Builder> {
-    let IndexLoad { backend, revision, bytes_max, meter, discarded } = load;
+    let IndexLoad { backend, revision, bytes_max, meter, discarded, .. } = load;
     // The scan of a snapshot leaves the block cache empty.
     let snapshot = backend.read()?;
     let mut entries = snapshot.scan(Table::Index, from, to)?;
@@ -83,14 +103,21 @@ fn part(load: &IndexLoad<'_>, from: &[u8], to: Option<&[u8]>) -> Result<Builder>
     let mut place = Vec::new();
     let mut key = Vec::new();
     let mut steps = 0;
+    let mut last_delete = load.last_delete.load(Ordering::Relaxed);
+    // The creation of the current key, or 0 if that key is deleted.
+    let mut created = 0;
     while let Some((entry, value)) = entries.next()? {
         let corrupt = |detail: &str| Error::corrupt(Table::Index, entry, detail);
         let (prefix, at) =
             index_entry::split(entry).ok_or_else(|| corrupt("the entry's key does not decode"))?;
         if prefix == place {
+            if at.main() < created {
+                // The entry is of an earlier life, which has ended by the creation.
+                last_delete = last_delete.max(created);
+            }
             steps += 1;
             if steps % STEPS_MAX == 0 {
-                skip(&mut *entries, &place);
+                skip(&mut *entries, &place, (created > last_delete).then_some(created));
             }
             continue;
         }
@@ -102,6 +129,7 @@ fn part(load: &IndexLoad<'_>, from: &[u8], to: Option<&[u8]>) -> Result<Builder>
         place.extend_from_slice(prefix);
         let meta =
             index_entry::decode_value(value, at).ok_or_else(|| corrupt("the entry does not decode"))?;
+        created = meta.map_or(0, |meta| meta.create_revision);
         if let Some(meta) = meta {
             key.clear();
             index_entry::decode_key(prefix, &mut key).ok_or_else(|| corrupt("the key does not decode"))?;
@@ -113,14 +141,21 @@ fn part(load: &IndexLoad<'_>, from: &[u8], to: Option<&[u8]>) -> Result<Builder>
             if discarded.load(Ordering::Relaxed) > 0 || meter.load(Ordering::Relaxed) > *bytes_max {
                 discarded.fetch_add(builder.discard(), Ordering::Relaxed);
             }
+        } else {
+            last_delete = last_delete.max(at.main());
         }
     }
+    load.last_delete.fetch_max(last_delete, Ordering::Relaxed);
     Ok(builder)
 }
 
-fn skip(entries: &mut dyn Cursor, place: &[u8]) {
+/// Seeks to the next key. With `before`, it stops at this key's newest entry before that revision, if there is one.
+fn skip(entries: &mut dyn Cursor, place: &[u8], before: Option<i64>) {
     let mut next = place.to_vec();
-    index_entry::advance_past(&mut next);
+    match before {
+        Some(main) => next.extend_from_slice(&index_entry::descending(Revision::new(main - 1, i64::MAX))),
+        None => index_entry::advance_past(&mut next),
+    }
     entries.seek(&next);
 }
 
@@ -148,14 +183,22 @@ mod tests {
             backend.flush().unwrap();
         }
         assert_eq!(backend.dividers(Table::Index, 2).unwrap().len(), 1);
-        let loaded = tree(&*backend, 5, usize::MAX).unwrap();
+        let tree = |bytes_max| index(&*backend, store.state, bytes_max).map(|loaded| loaded.tree);
+        let loaded = tree(usize::MAX).unwrap();
         loaded.check_invariants();
         assert!(loaded.iter(0).map(|item| item.meta()).eq(store.tree.iter(0).map(|item| item.meta())));
         let needed = loaded.memory_bytes();
-        assert_eq!(tree(&*backend, 5, needed).unwrap().len(), 40_001);
+        assert_eq!(tree(needed).unwrap().len(), 40_001);
         for bytes_max in [0, needed / 3, needed * 9 / 10] {
-            let refused = tree(&*backend, 5, bytes_max);
+            let refused = tree(bytes_max);
             assert!(matches!(refused, Err(Error::OutOfMemory { bytes }) if bytes == needed), "{refused:?}");
+        }
+        // The last delete is first in one part, and then in the other.
+        for n in [1, 39_999, 2] {
+            let mut txn = store.write();
+            txn.delete_keys(vec![key(n).into()]).unwrap();
+            let deleted = txn.commit().unwrap().revision;
+            assert_eq!(index(&*backend, store.state, usize::MAX).unwrap().last_delete, deleted);
         }
     }
 

@@ -10,6 +10,8 @@ use crate::compaction::{Compaction, Progress};
 use crate::hash::CompactionHashes;
 use crate::meta::{Saved, State};
 use crate::pins::Pins;
+use crate::recent_deletes::RecentDeletes;
+use crate::restore::LoadedIndex;
 use crate::sync::{ArcSwap, AtomicBool, AtomicI64, AtomicU64, Mutex};
 use crate::tree::{KeyBuffer, Tree};
 use crate::value_cache::ValueCache;
@@ -73,7 +75,7 @@ impl Store {
         let counter = backend.keyspace_counter().map_or(0, |counter| counter.load(Ordering::Acquire) & !1);
         let saved = Saved::load(&*backend)?;
         let state = restore::state(&*backend)?;
-        let tree = restore::tree(&*backend, state.revision, index_bytes_max)?;
+        let LoadedIndex { tree, last_delete } = restore::index(&*backend, state, index_bytes_max)?;
         let shared = Arc::new(Shared {
             backend,
             view: ArcSwap::from_pointee(View { tree: tree.clone(), revision: state.revision }),
@@ -86,6 +88,7 @@ impl Store {
             values: ValueCache::new(cache_bytes),
             pins: Mutex::new(Pins::default()),
             counts: Mutex::default(),
+            deletes: Mutex::new(RecentDeletes::new(last_delete)),
             progress: Mutex::new(Progress::resume(saved, state.scheduled)),
             hashes: Mutex::new(CompactionHashes::default()),
             hashing: Mutex::default(),

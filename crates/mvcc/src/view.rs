@@ -9,6 +9,7 @@ use crate::compaction::Progress;
 use crate::counts::Counts;
 use crate::hash::CompactionHashes;
 use crate::pins::Pins;
+use crate::recent_deletes::RecentDeletes;
 use crate::sync::{ArcSwap, AtomicBool, AtomicI64, AtomicU64, Mutex};
 use crate::tree::Tree;
 use crate::value_cache::ValueCache;
@@ -48,6 +49,8 @@ pub(crate) struct Shared {
     pub(crate) pins: Mutex<Pins>,
     /// The sizes of ranges at old revisions, for reads in pages.
     pub(crate) counts: Mutex<Counts>,
+    /// The last deletes, for counts at old revisions. The writer updates them before it stores the view.
+    pub(crate) deletes: Mutex<RecentDeletes>,
     /// The progress of compaction. The lock is held while a chunk is compacted.
     pub(crate) progress: Mutex<Progress>,
     /// The hashes taken by the last compactions.

@@ -78,6 +78,8 @@ struct Edit {
     /// The stored message.
     kv: Bytes,
     previous: Option<Revision>,
+    /// For a delete outside a gap, the revision at which the key was created.
+    created: Option<i64>,
     /// What the change adds to the [history](space).
     history_bytes: u64,
 }
@@ -295,6 +297,7 @@ impl<'a> WriteTxn<'a> {
             meta: Some(meta),
             kv,
             previous: previous_revision,
+            created: None,
             history_bytes,
         });
         Ok(previous)
@@ -335,7 +338,7 @@ impl<'a> WriteTxn<'a> {
         };
         let kv = self.write(&key, revision, &message, meta.is_none(), before);
         let previous = before.map(|before| before.mod_revision);
-        self.edits.push(Edit { revision, key, meta, kv, previous, history_bytes: 0 });
+        self.edits.push(Edit { revision, key, meta, kv, previous, created: None, history_bytes: 0 });
         Ok(before)
     }
 
@@ -465,6 +468,7 @@ impl<'a> WriteTxn<'a> {
 
     fn publish(&mut self, shared: &Shared) {
         self.store.state = self.state;
+        self.remember_deletes(&mut shared.deletes.lock());
         // This comes first, because a compaction may remove these messages once it is published.
         for edit in &self.edits {
             if edit.meta.is_some() {

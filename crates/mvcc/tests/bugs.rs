@@ -232,6 +232,11 @@ fn later_pages_at_an_old_revision_do_not_scan_the_rest_of_the_range() {
     let (backend, mut store) = open();
     // Key `n` is created at revision `n + 2`.
     (0..100).for_each(|n| assert_eq!(put(&mut store, &format!("{n:02}"), ""), n + 2));
+    // After a delete and a start, only the disk can count the earlier revisions.
+    let mut txn = store.write();
+    txn.delete_keys(vec!["99".into()]).unwrap();
+    txn.commit().unwrap();
+    let store = Store::open(backend.clone()).unwrap();
     let page = |first: i64, end: i64, revision: i64| {
         let mut options = RangeOptions::new(format!("{first:02}"), format!("{end:02}"));
         options.limit = 5;

@@ -6,6 +6,7 @@ use super::{CHANGE_BYTES, Deleted, Edit, WriteTxn};
 use crate::bulk_delete::BulkDelete;
 use crate::key_value::KeyValue;
 use crate::options::{Span, count};
+use crate::recent_deletes::RecentDeletes;
 use crate::tree::{Builder, Tree};
 use crate::{HistoryGrowth, KeyMeta, Result, Revision, index_entry, range, space};
 
@@ -132,8 +133,23 @@ impl WriteTxn<'_> {
         let kv =
             self.write(&key, revision, &KeyValue { key: &key, ..KeyValue::default() }, true, Some(previous));
         let history_bytes = history_bytes(&key, &previous);
+        let created = Some(previous.create_revision);
         let previous = Some(previous.mod_revision);
-        self.edits.push(Edit { revision, key, meta: None, kv, previous, history_bytes });
+        self.edits.push(Edit { revision, key, meta: None, kv, previous, created, history_bytes });
+    }
+
+    /// Adds the deletes of this transaction to the list, or gives up the revisions before them.
+    pub(super) fn remember_deletes(&self, recent: &mut RecentDeletes) {
+        // This also covers a gap, whose deletes are unknown, because each gap ends with a compaction.
+        recent.forget_through(self.state.scheduled);
+        if let Some(last) = self.bulk_deletes.last() {
+            recent.forget_through(last.revision());
+        }
+        for edit in &self.edits {
+            if let Some(created) = edit.created {
+                recent.push(&edit.key, created, edit.revision.main());
+            }
+        }
     }
 }
 

@@ -8,11 +8,12 @@ const DEPTH: usize = 4;
 /// Reads the bytes as a file. Keys must ascend, each must be found by a lookup, and a file that passes the
 /// check must be readable.
 pub fn database(bytes: &[u8]) {
-    let sifted = crate::PageSieve::new(|key| key.len() % 2 == 0).push(bytes, |offset, page| {
+    let mut sieve = crate::PageSieve::new(|key| key.len() % 2 == 0);
+    let keep = |offset: u64, page: &[u8]| {
         assert!(offset + page.len() as u64 <= bytes.len() as u64);
         Ok(())
-    });
-    drop(sifted);
+    };
+    drop(sieve.push(bytes, keep).and_then(|()| sieve.finish(keep)));
     let Ok(reader) = Reader::new(bytes) else { return };
     assert!(reader.len_bytes() <= bytes.len() as u64);
     let sound = reader.check().expect("a read from memory succeeds").is_empty();

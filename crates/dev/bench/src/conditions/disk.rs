@@ -21,19 +21,21 @@ pub(crate) fn with_slow_syncs<T: Send>(
     delay: &Delay,
     work: impl FnOnce() -> io::Result<T> + Send,
 ) -> io::Result<T> {
-    with_slow_calls([libc::SYS_fsync, libc::SYS_fdatasync], delay, work)
+    with_slow_calls([libc::SYS_fsync, libc::SYS_fdatasync], None, delay, work)
 }
 
-/// Like [`with_slow_syncs`], for the reads at an offset. They do not include those of a mapped file.
+/// Like [`with_slow_syncs`], for the reads at an offset. They do not include those of a mapped file. A read that must
+/// not wait finds nothing in the page cache.
 pub(crate) fn with_slow_reads<T: Send>(
     delay: &Delay,
     work: impl FnOnce() -> io::Result<T> + Send,
 ) -> io::Result<T> {
-    with_slow_calls([libc::SYS_pread64, libc::SYS_preadv], delay, work)
+    with_slow_calls([libc::SYS_pread64, libc::SYS_preadv], Some(libc::SYS_preadv2), delay, work)
 }
 
 fn with_slow_calls<T: Send>(
     numbers: [libc::c_long; 2],
+    would_block: Option<libc::c_long>,
     delay: &Delay,
     work: impl FnOnce() -> io::Result<T> + Send,
 ) -> io::Result<T> {
@@ -42,24 +44,27 @@ fn with_slow_calls<T: Send>(
     // This thread must not have the filter itself, because it ends when no thread has the filter any more.
     thread::spawn(move || receiver.iter().for_each(|calls| delay_calls(&calls, &delay)));
     let filtered = move || {
-        sender.send(filter_calls(numbers)?).map_err(io::Error::other)?;
+        sender.send(filter_calls(numbers, would_block)?).map_err(io::Error::other)?;
         work()
     };
     thread::scope(|scope| scope.spawn(filtered).join()).unwrap_or_else(|panic| panic::resume_unwind(panic))
 }
 
-/// Stops these system calls of this thread, and returns the file that reports them.
+/// Stops these system calls of this thread, and returns the file that reports them. The call `would_block` fails at once.
 #[expect(clippy::cast_possible_truncation, reason = "the C library gives small constants wide types")]
-fn filter_calls(numbers: [libc::c_long; 2]) -> io::Result<OwnedFd> {
+fn filter_calls(numbers: [libc::c_long; 2], would_block: Option<libc::c_long>) -> io::Result<OwnedFd> {
     let step = |code: u32, skipped, k| sock_filter { code: code as u16, jt: skipped, jf: 0, k };
     let skip_if = |call, skipped| step(libc::BPF_JMP | libc::BPF_JEQ, skipped, call as u32);
     let mut steps = [
         // Load the number of the system call.
         step(libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, 0, 0),
-        skip_if(numbers[0].unsigned_abs(), 2),
-        skip_if(numbers[1].unsigned_abs(), 1),
+        skip_if(numbers[0].unsigned_abs(), 3),
+        skip_if(numbers[1].unsigned_abs(), 2),
+        // Without such a call, the step repeats the first test, which has failed.
+        skip_if(would_block.unwrap_or(numbers[0]).unsigned_abs(), 2),
         step(libc::BPF_RET, 0, libc::SECCOMP_RET_ALLOW),
         step(libc::BPF_RET, 0, libc::SECCOMP_RET_USER_NOTIF),
+        step(libc::BPF_RET, 0, libc::SECCOMP_RET_ERRNO | libc::EAGAIN.unsigned_abs()),
     ];
     let program = sock_fprog { len: steps.len() as u16, filter: steps.as_mut_ptr() };
     rustix::thread::set_no_new_privs(true)?;

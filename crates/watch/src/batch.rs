@@ -17,6 +17,9 @@ use crate::wire;
 
 /// The backend reads this many previous values at once, on several threads.
 const PARALLEL_VALUES: usize = 64;
+/// Once its events with previous values have this size, a batch takes no further ones from the backend's memory. That
+/// includes the page cache, so a wide delete would hold up all watchers, and bypass the memory limit of reads.
+const IN_PLACE_BYTES: usize = 1 << 20;
 
 /// Previous values by their revisions; `None` if a compaction has deleted the record.
 pub(crate) type PreviousValues = BTreeMap<Revision, Option<Bytes>>;
@@ -175,8 +178,13 @@ impl<'a> Batch<'a> {
         if self.events[event].with_prev.is_some() {
             return true;
         }
+        let in_memory = if self.with_prev.len() < IN_PLACE_BYTES {
+            Reader::record_in_memory
+        } else {
+            Reader::cached_record
+        };
         let find =
-            |previous| values.get(&previous).cloned().or_else(|| reader.record_in_memory(previous).map(Some));
+            |previous| values.get(&previous).cloned().or_else(|| in_memory(reader, previous).map(Some));
         let Some(prev) = self.previous(event, reader).map_or(Some(None), find) else { return false };
         let Event { change, is_delete, plain, with_prev, .. } = &mut self.events[event];
         *with_prev = Some(match prev {

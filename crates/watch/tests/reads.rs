@@ -1,4 +1,4 @@
-//! Reads that run beside the hub. All previous values are on the disk.
+//! Reads that run beside the hub. In most tests, all previous values are on the disk.
 
 use std::sync::Arc;
 
@@ -64,6 +64,19 @@ fn told(inbox: &Inbox) -> Vec<String> {
         lines.extend(response.canceled.then(|| format!("compacted {}", response.compact_revision)));
     }
     lines
+}
+
+#[test]
+fn the_hub_takes_only_few_previous_values_from_the_page_cache() {
+    for (keys, reads) in [(5, 0), (50, 1)] {
+        let mut world = World::cold(Options::new(IDENTITY), 0);
+        world.write(|txn| (0..keys).for_each(|n| put(txn, &format!("a{n}"), &"v".repeat(100_000))));
+        let (_, inbox) = watch(&mut world, &[prefix("a", true)]);
+        let commit = world.commit(|txn| delete(txn, "a", "b"));
+        world.in_memory(|hub| hub.publish_from_memory(&commit.changes, false));
+        assert_eq!(settle(&mut world).min(1), reads);
+        assert_eq!(told(&inbox).iter().filter(|line| line.ends_with("with previous")).count(), keys);
+    }
 }
 
 /// Regression: one thread read the previous values of all streams.

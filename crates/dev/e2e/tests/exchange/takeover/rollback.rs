@@ -7,7 +7,6 @@ use e2e::IntoOp as _;
 use super::*;
 
 const QUOTA_BYTES: usize = 6_000_000;
-/// Such a value takes a whole page of etcd's database.
 const VALUE_BYTES: usize = 2100;
 
 /// The real etcdctl, which runs until this is dropped.
@@ -85,7 +84,8 @@ async fn full_store_with_a_client_there_and_back() {
     serve_as(Target::Binary, &members).await;
     let session = admin(&members[0]).await;
     let value = "v".repeat(VALUE_BYTES);
-    for batch in 0..QUOTA_BYTES * 7 / 10 / VALUE_BYTES / 100 {
+    // This fits into the quota here. In etcd's format, it leaves less than the tenth that a rollback requires.
+    for batch in 0..QUOTA_BYTES * 93 / 100 / VALUE_BYTES / 100 {
         let success = (0..100).map(|number| put(&format!("{batch}/{number}"), &value).op()).collect();
         session.kv().txn(pb::TxnRequest { success, ..pb::TxnRequest::default() }).await.unwrap();
     }

@@ -16,11 +16,15 @@ interrupt() { # STEP DIRECTION HOST...
     if wait $!; then return 1; fi
     rm hosts/h2/fault
 }
-# After an unfinished run, the members may convert by themselves. If they do while the command examines them, it must be repeated.
+# After an unfinished run, the members may convert by themselves. If they begin while the command examines or
+# restarts them, it must be repeated.
 resume() { # DIRECTION HOST...
-    switch "$@" 2>errors && return
-    cat errors >&2
-    grep -q 'converted their data meanwhile' errors && switch "$@"
+    for _ in 1 2 3; do
+        switch "$@" 2>errors && return
+        cat errors >&2
+        grep -q -e 'converted their data meanwhile' -e 'the last attempt was interrupted' errors || return
+    done
+    switch "$@"
 }
 
 create_cluster

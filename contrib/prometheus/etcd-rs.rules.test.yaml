@@ -183,6 +183,16 @@ tests:
     eval_time: 6m
     exp_samples: [{labels: '{alertname="EtcdAuditLogIncomplete", instance="full"}', value: 1}]
 
+- name: an expiring certificate of a client alerts
+  interval: 1m
+  input_series:
+  - {series: 'etcd_rs_client_certificate_expiry_timestamp_seconds{job="etcd", instance="due"}', values: 90000x10}
+  - {series: 'etcd_rs_client_certificate_expiry_timestamp_seconds{job="etcd", instance="valid"}', values: 9000000x10}
+  promql_expr_test:
+  - expr: count by (instance) (ALERTS{alertname="EtcdClientCertificateExpiresSoon", alertstate="firing"})
+    eval_time: 5m
+    exp_samples: [{labels: '{instance="due"}', value: 1}]
+
 - name: an expiring certificate alerts, and a short-lived one only if its renewal is overdue
   interval: 1m
   input_series:

@@ -95,7 +95,7 @@ groups:
     labels: {severity: critical}
     annotations:
       summary: "{{ $labels.job }} is fenced and refuses writes."
-      description: Do not disarm the alarm. If another cluster has taken over, stop this one or make it a standby; see docs/standby.md.
+      description: Do not disarm the alarm. If a standby was promoted, stop this one or make it a standby; see docs/standby.md.
 
 - name: etcd-rs.requests
   rules:
@@ -219,3 +219,10 @@ groups:
     annotations:
       summary: "{{ $labels.subject }} in {{ $labels.flag }} of {{ $labels.instance }} has {{ $value | humanizeDuration }} left."
       description: Renew the certificate; see docs/security.md.
+  - alert: EtcdClientCertificateExpiresSoon
+    expr: etcd_rs_client_certificate_expiry_timestamp_seconds - time() < 21 * 86400
+    for: 2m
+    labels: {severity: warning}
+    annotations:
+      summary: "The certificate of a client of {{ $labels.instance }} has {{ $value | humanizeDuration }} left."
+      description: etcd-rs-ctl check cluster names the client. Renew its certificate, and restart it.

@@ -75,7 +75,7 @@ impl Core {
         if limit.is_zero() {
             return self.unary(Repeat::Login, request, send).await;
         }
-        let endpoints = u32::try_from(self.options.endpoints.len()).unwrap_or(u32::MAX);
+        let endpoints = u32::try_from(self.pool().len()).unwrap_or(u32::MAX);
         let call = self.unary(Repeat::Login, request, |stub, request| {
             let answer = send(stub, request);
             async move { timeout(limit, answer).await.unwrap_or_else(|_| Err(unanswered())) }

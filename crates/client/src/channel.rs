@@ -52,6 +52,8 @@ const OWN_CONNECTION_WINDOW: u32 = 8 << 20;
 #[derive(Debug)]
 pub(crate) struct Pool {
     connections: Vec<Arc<Connection>>,
+    /// The number of leading connections that the user has given. The others come from the member list.
+    given: usize,
     next: AtomicUsize,
     /// Changes or closes when [`wait_for_endpoint`](Self::wait_for_endpoint) may return.
     probed: OnceLock<watch::Receiver<()>>,
@@ -62,7 +64,7 @@ pub(crate) struct Pool {
 pub(crate) struct Connection {
     channel: Channel,
     dialer: Arc<Dialer>,
-    endpoint: String,
+    pub(crate) endpoint: String,
     max_recv_bytes: usize,
     /// [`SILENCE_TIMEOUT`], or half the request timeout.
     silence_timeout: Duration,
@@ -109,7 +111,7 @@ impl Pool {
 
     /// Uses connections that may also belong to another pool.
     pub(crate) fn of(connections: Vec<Arc<Connection>>) -> Self {
-        Self { connections, next: AtomicUsize::new(0), probed: OnceLock::new() }
+        Self { given: connections.len(), connections, next: AtomicUsize::new(0), probed: OnceLock::new() }
     }
 
     /// Other connections to the same endpoints. An endpoint that is down in one pool is down in both.
@@ -121,9 +123,48 @@ impl Pool {
         };
         Ok(Self {
             connections: self.connections.iter().map(reopen).collect::<Result<_>>()?,
+            given: self.given,
             next: AtomicUsize::new(self.next.fetch_add(1, Ordering::Relaxed)),
             probed: OnceLock::new(),
         })
+    }
+
+    /// A pool for other endpoints. The connections to endpoints that stay are kept.
+    pub(crate) fn replaced(&self, endpoints: &[String], options: &ConnectOptions) -> Result<Self> {
+        if endpoints.is_empty() {
+            return Err(Error::NoEndpoints);
+        }
+        // The first endpoint of the options still decides about endpoints without a scheme, so that they keep their TLS.
+        let all = options.endpoints.iter().chain(endpoints);
+        let dialer = Arc::new(Dialer::new(&options.clone().with_endpoints(all))?);
+        let open = |endpoint: &String| match self.find(endpoint) {
+            Some(kept) => Ok(kept),
+            None => Connection::open(&dialer, endpoint, options).map(Arc::new),
+        };
+        Ok(Self::of(endpoints.iter().map(open).collect::<Result<_>>()?))
+    }
+
+    /// A pool with the given endpoints of this one, and these members.
+    pub(crate) fn with_members(&self, members: impl IntoIterator<Item = Arc<Connection>>) -> Self {
+        let connections = self.connections[..self.given].iter().cloned().chain(members).collect();
+        Self { given: self.given, ..Self::of(connections) }
+    }
+
+    /// Whether the URL of a member may join the given endpoints.
+    pub(crate) fn may_add(&self, url: &str) -> bool {
+        self.connections[0].dialer.may_add(url, &self.endpoints()[..self.given])
+    }
+
+    pub(crate) fn find(&self, endpoint: &str) -> Option<Arc<Connection>> {
+        self.connections.iter().find(|connection| connection.endpoint == endpoint).cloned()
+    }
+
+    pub(crate) fn endpoints(&self) -> Vec<String> {
+        self.connections.iter().map(|connection| connection.endpoint.clone()).collect()
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.connections.len()
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -131,10 +172,10 @@ impl Pool {
     }
 
     /// The next endpoint that is up, or else that responds, or else any. The pool must not be empty.
-    pub(crate) fn pick(&self) -> &Connection {
+    pub(crate) fn pick(&self) -> &Arc<Connection> {
         let count = self.connections.len();
         let first = self.next.fetch_add(1, Ordering::Relaxed) % count;
-        let in_turn = || (0..count).map(|offset| &*self.connections[(first + offset) % count]);
+        let in_turn = || (0..count).map(|offset| &self.connections[(first + offset) % count]);
         // A single endpoint gets all calls, and needs no probes.
         in_turn()
             .find(|connection| count == 1 || connection.takes_calls())
@@ -322,7 +363,7 @@ mod tests {
     /// The index of the endpoint that the next call uses.
     fn turn(pool: &Pool) -> usize {
         let picked = pool.pick();
-        pool.connections.iter().position(|other| std::ptr::eq(&**other, picked)).unwrap()
+        pool.connections.iter().position(|other| Arc::ptr_eq(other, picked)).unwrap()
     }
 
     #[tokio::test]

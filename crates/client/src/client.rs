@@ -7,8 +7,9 @@ use tokio::sync::mpsc;
 
 use crate::core::Core;
 use crate::lease::keeper;
+use crate::task::AbortOnDrop;
 use crate::watch::worker;
-use crate::{ConnectOptions, Namespace, Result};
+use crate::{ConnectOptions, Namespace, Result, members};
 
 /// A client of one cluster. Cloning is cheap; clones share the connections, the watch stream and the
 /// keep-alive stream.
@@ -22,12 +23,14 @@ pub struct Client {
     pub(crate) namespace: Namespace,
 }
 
-/// The command channels of the two background tasks. A task starts at its first use, and ends when all
+/// The background tasks. A task starts at its first use, and ends when all
 /// handles are dropped.
 #[derive(Debug, Default)]
 struct Streams {
     watch: OnceLock<mpsc::UnboundedSender<worker::WatchCommand>>,
     keep_alive: OnceLock<mpsc::UnboundedSender<keeper::KeeperCommand>>,
+    /// The task that follows the member list.
+    members: OnceLock<AbortOnDrop>,
 }
 
 impl Client {
@@ -43,6 +46,14 @@ impl Client {
         if !given_token {
             client.core.log_in().await?;
         }
+        if let Some(interval) = client.core.options.follow_members {
+            // With the same handle, the task would keep itself alive.
+            let own = Self { streams: Arc::default(), ..client.clone() };
+            client
+                .streams
+                .members
+                .get_or_init(|| AbortOnDrop::new(&tokio::spawn(members::follow(own, interval))));
+        }
         Ok(client)
     }
 
@@ -52,7 +63,8 @@ impl Client {
     /// # Errors
     /// As [`connect`](Self::connect).
     pub async fn only(&self, endpoint: impl Into<String>) -> Result<Self> {
-        let client = Self::connect(self.core.options.clone().with_endpoints([endpoint.into()])).await?;
+        let options = self.core.options.clone().with_endpoints([endpoint.into()]).follow_members(None);
+        let client = Self::connect(options).await?;
         Ok(Self { namespace: self.namespace.clone(), ..client })
     }
 
@@ -77,10 +89,30 @@ impl Client {
         Self { namespace: self.namespace.join(prefix.into()), ..self.clone() }
     }
 
-    /// The endpoints of this client.
+    /// The endpoints with which this client was created.
     #[must_use]
     pub fn endpoints(&self) -> &[String] {
         self.core.options.endpoints()
+    }
+
+    /// The endpoints in use: the given ones, and then those from the [member list](ConnectOptions::follow_members).
+    #[must_use]
+    pub fn current_endpoints(&self) -> Vec<String> {
+        self.core.pool().endpoints()
+    }
+
+    /// Replaces the endpoints of this client and its clones by others of the same cluster. Watches and keep-alives leave a
+    /// removed endpoint, and lose nothing. Calls in flight end where they began. Endpoints without a scheme use TLS as before.
+    ///
+    /// # Errors
+    /// There is no endpoint, or one is invalid. The client then keeps its endpoints.
+    pub fn set_endpoints<E: Into<String>>(&self, endpoints: impl IntoIterator<Item = E>) -> Result<()> {
+        let endpoints: Vec<String> = endpoints.into_iter().map(Into::into).collect();
+        // A connection starts its task on the current runtime, and this thread may have none.
+        let _entered = self.core.runtime.enter();
+        let pool = self.core.pool().replaced(&endpoints, &self.core.options)?;
+        self.core.pool.send_replace(Arc::new(pool));
+        Ok(())
     }
 
     pub(crate) fn watch_commands(&self) -> &mpsc::UnboundedSender<worker::WatchCommand> {

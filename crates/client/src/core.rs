@@ -1,14 +1,14 @@
 //! The state that all calls share: options, connections, token.
 
 use std::sync::atomic::AtomicUsize;
-use std::sync::{PoisonError, RwLock};
+use std::sync::{Arc, PoisonError, RwLock};
 
 use tokio::runtime::Handle;
-use tokio::sync::{Mutex, oneshot};
+use tokio::sync::{Mutex, oneshot, watch};
 use tonic::Request;
 use tonic::metadata::{AsciiMetadataValue, MetadataValue};
 
-use crate::channel::Pool;
+use crate::channel::{Connection, Pool};
 use crate::writes::Writes;
 use crate::{ConnectOptions, Error, Result};
 
@@ -17,7 +17,8 @@ use crate::{ConnectOptions, Error, Result};
 #[derive(Debug)]
 pub(crate) struct Core {
     pub(crate) options: ConnectOptions,
-    pub(crate) pool: Pool,
+    /// Replaced when the endpoints change.
+    pub(crate) pool: watch::Sender<Arc<Pool>>,
     /// The token that is sent with each request. Locked only for single reads and writes.
     token: RwLock<Option<AsciiMetadataValue>>,
     /// Held by the call that logs in again, while the others wait.
@@ -33,7 +34,7 @@ pub(crate) struct Core {
 
 impl Core {
     pub(crate) fn new(options: ConnectOptions) -> Result<Self> {
-        let pool = Pool::new(&options)?;
+        let pool = watch::Sender::new(Arc::new(Pool::new(&options)?));
         let runtime = Handle::current();
         let (runtime_alive, receiver) = oneshot::channel();
         runtime.spawn(receiver);
@@ -51,6 +52,22 @@ impl Core {
             core.set_token(&token)?;
         }
         Ok(core)
+    }
+
+    /// The connections to the current endpoints.
+    pub(crate) fn pool(&self) -> Arc<Pool> {
+        Arc::clone(&self.pool.borrow())
+    }
+
+    /// The connection for the next call.
+    pub(crate) fn pick(&self) -> Arc<Connection> {
+        Arc::clone(self.pool.borrow().pick())
+    }
+
+    /// Returns when the client no longer has the endpoint of a connection. Its streams then move as if they had broken.
+    pub(crate) async fn removal_of(&self, connection: &Connection) -> tonic::Status {
+        drop(self.pool.subscribe().wait_for(|pool| pool.find(&connection.endpoint).is_none()).await);
+        tonic::Status::unavailable("the endpoint was removed")
     }
 
     /// Fails if the runtime has shut down. The connections have ended with it, and cannot be opened again.

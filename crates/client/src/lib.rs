@@ -30,6 +30,7 @@
 //!   cluster or is a learner is skipped for a while. A request that was never sent, or that a learner
 //!   refused, goes to the next endpoint. Reads are retried if the response is Unavailable. Writes are not;
 //!   [`Error`] describes what is known about them.
+//! - **Endpoints can change**, by [`Client::set_endpoints`] or [with the member list](ConnectOptions::follow_members).
 //! - **Watches and keep-alives survive** broken connections and members. Each kind shares one stream per
 //!   client.
 //! - **You may stop polling** any future or stream, as `buffered` and `select!` do. That blocks no other caller, with
@@ -59,6 +60,7 @@ mod incoming;
 mod kv;
 mod lease;
 mod maintenance;
+mod members;
 mod namespace;
 pub mod naming;
 mod options;

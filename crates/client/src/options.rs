@@ -15,6 +15,7 @@ pub use tls::TlsOptions;
 /// gRPC servers close connections with more frequent keepalive pings, and no gRPC client sends them more
 /// often.
 const KEEPALIVE_TIME_MIN: Duration = Duration::from_secs(10);
+const FOLLOW_INTERVAL_MIN: Duration = Duration::from_millis(100);
 
 /// The endpoints of a cluster, and how to connect to them.
 ///
@@ -31,6 +32,8 @@ const KEEPALIVE_TIME_MIN: Duration = Duration::from_secs(10);
 #[must_use]
 pub struct ConnectOptions {
     pub(crate) endpoints: Vec<String>,
+    /// The time between two reads of the member list.
+    pub(crate) follow_members: Option<Duration>,
     pub(crate) connect_timeout: Duration,
     pub(crate) ready_timeout: Option<Duration>,
     pub(crate) request_timeout: Option<Duration>,
@@ -109,6 +112,7 @@ impl ConnectOptions {
     pub fn new<E: Into<String>>(endpoints: impl IntoIterator<Item = E>) -> Self {
         Self {
             endpoints: endpoints.into_iter().map(Into::into).collect(),
+            follow_members: None,
             connect_timeout: Duration::from_secs(2),
             ready_timeout: Some(Duration::from_secs(5)),
             request_timeout: None,
@@ -155,6 +159,16 @@ impl ConnectOptions {
     #[must_use]
     pub fn endpoints(&self) -> &[String] {
         &self.endpoints
+    }
+
+    /// Reads the member list at once and then at this interval, and also calls the voters in it (default: `None`; at least
+    /// 100 ms). The given endpoints always stay, because the client may be unable to reach the advertised ones.
+    ///
+    /// A member is added once it responds at one of its client URLs with the cluster's id. A URL is skipped if it lacks the
+    /// TLS of a given endpoint, or if it leads to the client's own host and no given endpoint does.
+    pub fn follow_members(mut self, interval: impl Into<Option<Duration>>) -> Self {
+        self.follow_members = interval.into().map(|interval| interval.max(FOLLOW_INTERVAL_MIN));
+        self
     }
 
     /// The timeout for opening a connection (default: 2 s; zero: no timeout). The same timeout applies to a

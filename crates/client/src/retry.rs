@@ -151,9 +151,9 @@ impl Core {
         let mut logged_in = false;
         let mut left = READ_ATTEMPTS;
         let mut unsent_left = UNSENT_REPEATS;
-        let mut others_left = self.options.endpoints.len().saturating_sub(1);
+        let mut others_left = self.pool().len().saturating_sub(1);
         loop {
-            let connection = self.pool.pick();
+            let connection = self.pick();
             let waiting = connection.waiting();
             // etcd 3.4.23 refuses a login that has an invalid token, so the client could never replace that token.
             let signed = if repeat == Repeat::Login {
@@ -178,14 +178,14 @@ impl Core {
             let failure = connection.failed(failure);
             // A member without a leader ends a write with this text, and not with Unavailable.
             let is_cut_off =
-                self.pool.has_others() && failure.message() == status::CONTEXT_DEADLINE_EXCEEDED.text();
+                self.pool().has_others() && failure.message() == status::CONTEXT_DEADLINE_EXCEEDED.text();
             if is_cut_off {
                 connection.mark_down();
             }
             // Each such attempt takes the member's whole timeout, so each other endpoint gets one.
             let tries_another = is_cut_off && repeat == Repeat::Harmless && others_left > 0;
             others_left -= usize::from(tries_another);
-            let verdict = match self.pool.another_may_accept(&failure) || tries_another {
+            let verdict = match self.pool().another_may_accept(&failure) || tries_another {
                 true => Verdict::Again,
                 false => judge(&failure, repeat),
             };
@@ -193,7 +193,7 @@ impl Core {
                 unreachable_since = Instant::now();
             }
             match verdict {
-                Verdict::NextEndpoint if !self.pool.all_down() => {}
+                Verdict::NextEndpoint if !self.pool().all_down() => {}
                 Verdict::NextEndpoint => {
                     self.still_waiting(unreachable_since, &failure)?;
                     backoff.pause().await;
@@ -219,7 +219,7 @@ impl Core {
     /// handshake.
     fn still_waiting(&self, unreachable_since: Instant, last: &Status) -> Result<()> {
         let is_over = self.options.ready_timeout.is_some_and(|limit| unreachable_since.elapsed() >= limit);
-        if is_over || self.pool.all_refused() {
+        if is_over || self.pool().all_refused() {
             return Err(Error::Unreachable { reason: last.message().to_owned() });
         }
         Ok(())
@@ -285,7 +285,7 @@ mod tests {
 
     /// Whether all calls go to the same endpoint.
     fn one_is_left(core: &Core) -> bool {
-        std::ptr::eq(core.pool.pick(), core.pool.pick())
+        Arc::ptr_eq(&core.pick(), &core.pick())
     }
 
     #[test]

@@ -38,29 +38,29 @@ pub struct Transport {
 impl Transport {
     /// A transport with connections of its own, which open on first use and close with its last clone. Its
     /// calls share neither flow control nor the limit of concurrent streams with other calls. It still skips
-    /// the endpoints that other calls have found to be down.
+    /// the endpoints that other calls have found to be down. It keeps the endpoints that the client has now.
     ///
     /// # Errors
     /// An endpoint is invalid.
     pub fn with_own_connections(&self) -> Result<Self> {
-        let pool = self.core.pool.reopened(&self.core.options)?;
+        let pool = self.core.pool().reopened(&self.core.options)?;
         Ok(Self { core: self.core.clone(), own: Some(Arc::new(pool)) })
     }
 
     /// Waits until one of the endpoints has responded to a health check, or all have failed. Calls of the client then
     /// skip each endpoint until it has responded. Only the first use waits, for at most five seconds.
     pub async fn wait_for_endpoint(&self) {
-        self.core.pool.wait_for_endpoint().await;
+        self.core.pool().wait_for_endpoint().await;
     }
 
     /// Keeps the next call away from endpoints that accept connections but do not respond. Waits for at most a second.
     #[doc(hidden)]
     pub async fn skip_silent_endpoints(&self) {
-        Box::pin(self.core.pool.skip_silent_endpoints()).await;
+        Box::pin(self.core.pool().skip_silent_endpoints()).await;
     }
 
     async fn send(self, request: http::Request<Body>) -> Result<http::Response<Body>, Status> {
-        let connection = self.own.as_deref().unwrap_or(&self.core.pool).pick();
+        let connection = self.own.as_ref().map_or_else(|| self.core.pick(), |own| Arc::clone(own.pick()));
         let waiting = connection.waiting();
         let answer = connection.channel().oneshot(request).await;
         drop(waiting);

@@ -17,6 +17,8 @@ pub const CATCH_UP: Duration = Duration::from_secs(3);
 pub const ELECTIONS_WINDOW: Duration = Duration::from_secs(15 * 60);
 /// A longer fsync is a stall. This is a bucket bound of etcd's histogram.
 pub const STALL_SECONDS: f64 = 1.024;
+/// The number of expiring client certificates that a member reports.
+const CLIENTS_MAX: usize = 100;
 /// A name in [`MemberFacts::limits`], with milliseconds.
 pub const HEARTBEAT: &str = "--heartbeat-interval";
 /// A name in [`MemberFacts::limits`].
@@ -188,6 +190,8 @@ pub struct MemberFacts {
     pub files: Option<Share>,
     pub history: Option<History>,
     pub certificates: Option<Vec<Certificate>>,
+    /// The certificates of connected clients that [expire soon](Certificate::of_clients).
+    pub client_certificates: Vec<Certificate>,
     /// Why it does not use its changed TLS files.
     pub reload_errors: Option<Vec<String>>,
     /// How many certificates of clients it has rejected in the last minute, and the last reason.
@@ -347,6 +351,20 @@ impl Certificate {
             Self { source, subject, not_before, not_after, is_spare }
         };
         validities.into_iter().map(convert).collect()
+    }
+
+    /// Selects those that may cause a finding from the certificates of connected clients, which are in the order of their
+    /// expiry.
+    #[must_use]
+    pub fn of_clients(validities: Vec<tls::Validity>, now: i64) -> Vec<Self> {
+        let is_due = |client: &Self| crate::rules::client_severity(client, now).is_some();
+        Self::list(validities, "", "").into_iter().filter(is_due).take(CLIENTS_MAX).collect()
+    }
+
+    /// Whether a client is expected to renew it often. Its connections then outlive it as a matter of course.
+    #[must_use]
+    pub const fn is_short_lived(&self) -> bool {
+        self.not_after.saturating_sub(self.not_before) < 30 * 86_400
     }
 }
 

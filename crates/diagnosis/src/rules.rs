@@ -9,6 +9,8 @@ mod resources;
 mod safety;
 mod speed;
 
+pub(crate) use self::certificates::client_severity;
+
 use std::net::IpAddr;
 
 use api::etcdrs::v1::Finding;

@@ -136,6 +136,13 @@ const CASES: &str = r#"
     handshake_errors={"3":"bad"} -> Warning certificates b
     rejections=[60,"expired"] -> Warning certificates b
     rejections=[2,"expired"] -> Advice certificates b
+    client_certificates/0/not_after=1002500000 ->
+    client_certificates/0/not_after=1001000000 -> Warning certificates b
+    client_certificates/0/not_after=999999999 -> Warning certificates b
+    client_certificates/0/not_before=999000000 client_certificates/0/not_after=1000100000 ->
+    client_certificates/0/not_before=999000000 client_certificates/0/not_after=1000080000 -> Advice certificates b
+    client_certificates/0/not_before=999000000 client_certificates/0/not_after=999999999 ->
+    client_certificates/0/not_before=999996500 client_certificates/0/not_after=1000000100 ->
     certificates/0/not_before=1000000600 -> Critical certificates b
     certificates/0/not_after=1002500000 ->
     certificates/0/not_after=1001000000 -> Warning certificates b

@@ -6,6 +6,7 @@
 
 use std::borrow::Cow;
 use std::io;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -68,6 +69,14 @@ impl<'a> Target<'a> {
         Ok(Self { scheme, place: Place::Tcp(dialed(address.trim_end_matches('/'))) })
     }
 
+    fn is_local(&self) -> bool {
+        let host = self.host();
+        let ip = host.trim_matches(['[', ']']).parse::<IpAddr>();
+        matches!(self.place, Place::Unix(_))
+            || host == "localhost"
+            || ip.is_ok_and(|ip| ip.is_loopback() || ip.is_unspecified())
+    }
+
     /// The name for which the server's certificate must be valid, unless the options set another.
     fn host(&self) -> String {
         let authority = match &self.place {
@@ -108,13 +117,24 @@ impl Dialer {
             || named.any(|target| target.is_ok_and(|target| target.scheme == Scheme::Secure));
         let connector = match wanted {
             true => {
-                let settings = options.tls.clone().unwrap_or_default().into_settings();
-                let connector = Connector::new(settings).map_err(|error| Error::Tls(error.to_string()))?;
-                Some(Arc::new(connector))
+                let connector = options.tls.clone().unwrap_or_default().into_connector();
+                Some(Arc::new(connector.map_err(|error| Error::Tls(error.to_string()))?))
             }
             false => None,
         };
         Ok(Self { connector, secure })
+    }
+
+    /// Whether the client may add a URL that a member advertises to the `given` endpoints. The URL must be another place,
+    /// and must not give up TLS. A URL such as `http://localhost:2379` would reach the client's host, not the member's.
+    pub(crate) fn may_add(&self, url: &str, given: &[String]) -> bool {
+        let Ok(url) = Target::parse(url) else { return false };
+        let given: Vec<_> = given.iter().filter_map(|endpoint| Target::parse(endpoint).ok()).collect();
+        let uses_tls = |target: &Target<'_>| {
+            target.scheme == Scheme::Secure || (target.scheme == Scheme::Either && self.secure)
+        };
+        given.iter().all(|given| given.place != url.place && (uses_tls(&url) || !uses_tls(given)))
+            && (!url.is_local() || given.iter().any(Target::is_local))
     }
 
     /// Opens a channel that connects on first use. `last` records a rejected TLS connection.
@@ -317,6 +337,25 @@ mod tests {
         assert!(secure(&["a:1"], some()));
         assert!(!secure(&["http://a:1", "b:1"], some()));
         assert!(secure(&["unix:sock"], some()));
+    }
+
+    #[test]
+    fn an_advertised_url_must_not_give_up_tls_or_lead_to_this_host() {
+        for (given, url, expected) in [
+            ("a:1", "http://b:1", true),
+            ("a:1", "http://a:1", false),
+            ("https://a:1", "https://b:1", true),
+            ("https://a:1", "http://b:1", false),
+            ("a:1", "http://localhost:1", false),
+            ("a:1", "http://0.0.0.0:1", false),
+            ("a:1", "http://[::1]:1", false),
+            ("127.0.0.1:1", "http://localhost:2", true),
+            ("a:1", "ftp://b:1", false),
+        ] {
+            let options = ConnectOptions::new([given]);
+            let dialer = Dialer { connector: None, secure: false };
+            assert_eq!(dialer.may_add(url, &options.endpoints), expected, "{url} beside {given}");
+        }
     }
 
     #[tokio::test(start_paused = true)]

@@ -31,7 +31,7 @@ impl Get<&Client> {
     /// may have reached the revision.
     pub fn pages(self, keys: u32) -> Pages {
         let Self { client, request, .. } = self;
-        let many = client.endpoints().len() > 1;
+        let many = client.core.pool().has_others();
         let rest = if may_be_paged(&request, many) { Rest::All } else { Rest::AllAtOnce };
         let keys = i64::from(keys.max(1));
         Pages { client: client.clone(), request, first_keys: keys, keys, count: 0, budget: None, rest }

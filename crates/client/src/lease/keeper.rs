@@ -51,7 +51,7 @@ pub(crate) fn spawn(core: Arc<Core>) -> mpsc::UnboundedSender<KeeperCommand> {
         true => FIRST_WAIT,
         false => limit.saturating_add(Duration::from_secs(1)).min(TTL_MAX),
     };
-    let kept = Kept::new(first_wait, core.pool.has_others());
+    let kept = Kept::new(first_wait, core.pool().has_others());
     core.runtime.clone().spawn(KeeperWorker { core, commands, kept }.run());
     sender
 }
@@ -91,13 +91,15 @@ impl KeeperWorker {
 
     async fn session(&mut self, backoff: &mut Backoff) -> KeeperEnding {
         let core = self.core.clone();
-        let connection = core.pool.pick();
+        let connection = core.pick();
         let (requests, outgoing) = mpsc::unbounded_channel();
         self.kept.begin_anew(Instant::now());
         let mut stub = connection.stub().lease();
         let stream = core.sign_stream(UnboundedReceiverStream::new(outgoing));
-        let mut incoming = Incoming::new(connection, async move { stub.lease_keep_alive(stream).await });
+        let mut incoming = Incoming::new(&connection, async move { stub.lease_keep_alive(stream).await });
+        let mut removal = std::pin::pin!(core.removal_of(&connection));
         loop {
+            self.kept.has_others = core.pool().has_others();
             let due = match self.kept.ask_due(Instant::now(), &requests) {
                 Next::Due(due) => due,
                 Next::Silence => {
@@ -120,6 +122,7 @@ impl KeeperWorker {
                     Some(command) => self.kept.obey(command, Instant::now()),
                     None => return KeeperEnding::Abandoned,
                 },
+                status = &mut removal => return KeeperEnding::Broken(status),
                 () = tokio::time::sleep_until(due) => {}
             }
         }
@@ -137,14 +140,14 @@ impl KeeperWorker {
             }
             backoff.pause().await;
         } else if never_sent(&status) {
-            if self.core.pool.all_refused() {
+            if self.core.pool().all_refused() {
                 self.kept.give_up_new(&Error::Unreachable { reason: status.message().to_owned() });
             }
-            if self.core.pool.all_down() {
+            if self.core.pool().all_down() {
                 backoff.pause().await;
             }
         } else if matches!(effective_code(&status), Code::Unavailable | Code::Internal | Code::Unknown)
-            || self.core.pool.another_may_accept(&status)
+            || self.core.pool().another_may_accept(&status)
         {
             backoff.pause().await;
         } else if status.code() == Code::PermissionDenied {

@@ -24,7 +24,7 @@ impl Watch<'_> {
         let (requests, outgoing) = mpsc::unbounded_channel();
         let create = WatchRequest { request_union: Some(RequestUnion::CreateRequest(self.request)) };
         requests.send(create).map_err(|_| Error::Closed)?;
-        let mut stub = core.pool.pick().stub().watch();
+        let mut stub = core.pick().stub().watch();
         let responses = stub.watch(core.sign_stream(UnboundedReceiverStream::new(outgoing))).await?;
         let mut watch = DirectWatch { responses: responses.into_inner(), namespace, requests };
         watch.next().await?;

@@ -155,7 +155,7 @@ impl WatchWorker {
 
     async fn session(&mut self, backoff: &mut Backoff) -> WatchEnding {
         let core = self.core.clone();
-        let connection = core.pool.pick();
+        let connection = core.pick();
         let (requests, outgoing) = mpsc::unbounded_channel();
         let mut session = StreamSession::new(requests);
         for (key, watched) in self.watches.iter_mut().filter(|(_, watched)| watched.flow != Flow::Paused) {
@@ -165,7 +165,8 @@ impl WatchWorker {
 
         let mut stub = connection.stub().watch();
         let stream = core.sign_stream(UnboundedReceiverStream::new(outgoing));
-        let mut incoming = Incoming::new(connection, async move { stub.watch(stream).await });
+        let mut incoming = Incoming::new(&connection, async move { stub.watch(stream).await });
+        let mut removal = std::pin::pin!(core.removal_of(&connection));
         while !self.watches.is_empty() {
             let limit = self.silence_ends(&session);
             tokio::select! {
@@ -185,9 +186,10 @@ impl WatchWorker {
                     Some(command) => self.obey(command, Some(&mut session)),
                     None => return WatchEnding::Abandoned,
                 },
+                status = &mut removal => return WatchEnding::Broken(status),
                 () = tokio::time::sleep_until(limit.unwrap_or(session.heard)), if limit.is_some() => {
                     connection.mark_down();
-                    if core.pool.all_down() {
+                    if core.pool().all_down() {
                         self.be_more_patient();
                     }
                     return WatchEnding::Broken(Status::unavailable("the server does not confirm watches"));
@@ -200,8 +202,9 @@ impl WatchWorker {
     /// When to try another server if this one stays silent. `None` if no confirmation is pending, or if there
     /// is no other endpoint.
     fn silence_ends(&self, session: &StreamSession) -> Option<Instant> {
-        let counts =
-            !session.unconfirmed.is_empty() && !self.confirm_timeout.is_zero() && self.core.pool.has_others();
+        let counts = !session.unconfirmed.is_empty()
+            && !self.confirm_timeout.is_zero()
+            && self.core.pool().has_others();
         if counts { session.heard.checked_add(self.confirm_timeout) } else { None }
     }
 
@@ -221,14 +224,14 @@ impl WatchWorker {
             }
             backoff.pause().await;
         } else if never_sent(&status) {
-            if self.core.pool.all_refused() {
+            if self.core.pool().all_refused() {
                 self.give_up_unconfirmed(&Error::Unreachable { reason: status.message().to_owned() });
             }
-            if self.core.pool.all_down() {
+            if self.core.pool().all_down() {
                 backoff.pause().await;
             }
         } else if matches!(effective_code(&status), Code::Unavailable | Code::Internal)
-            || self.core.pool.another_may_accept(&status)
+            || self.core.pool().another_may_accept(&status)
         {
             backoff.pause().await;
         } else {

@@ -63,7 +63,7 @@ pub(super) fn alarms(cluster: &ClusterFacts) -> Vec<Finding> {
             AlarmType::Corrupt if state::standby::Fence::of(alarm).is_some() => (
                 "fenced",
                 "the cluster is fenced, and refuses writes",
-                "Use the cluster that has taken over. Do not disarm the fence. See docs/standby.md.",
+                "Use the promoted cluster. Do not disarm the fence. See docs/standby.md.",
             ),
             AlarmType::Corrupt => (
                 "corrupt",

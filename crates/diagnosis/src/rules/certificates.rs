@@ -1,7 +1,7 @@
 //! Certificates that stop new connections, now or soon. Open connections hide these faults until a restart.
 
 use api::etcdrs::v1::Finding;
-use api::etcdrs::v1::finding::Severity::{Advice, Critical, Warning};
+use api::etcdrs::v1::finding::Severity::{self, Advice, Critical, Warning};
 
 use super::{Found, finding, grade, peers, unchecked};
 use crate::facts::{Certificate, Check, ClusterFacts, MemberFacts, SurveyedMember};
@@ -14,6 +14,7 @@ pub(super) fn certificates(cluster: &ClusterFacts, member: &SurveyedMember) -> F
     let facts = &member.facts;
     let mut findings: Vec<_> =
         facts.certificates.as_ref()?.iter().filter_map(|one| validity(facts, one)).collect();
+    findings.extend(facts.client_certificates.iter().filter_map(|one| client(one, facts.now)));
     for error in facts.reload_errors.iter().flatten() {
         let text = format!("cannot use its changed TLS files, so its next start fails: {error}");
         let action = "Repair the files. Until then, the member keeps the previous ones.";
@@ -50,13 +51,8 @@ fn validity(facts: &MemberFacts, certificate: &Certificate) -> Option<Finding> {
         let action = "Check the clocks of this host and of the CA.";
         return Some(finding("not-yet-valid", Critical, text, action));
     }
-    // cert-manager renews a certificate of 90 days when 30 are left.
-    let severity = grade(-left, -21.0 * DAY, -3.0 * DAY)?;
-    let when = if left > 0.0 {
-        format!("expires in {}", time(left))
-    } else {
-        format!("expired {} ago", time(-left))
-    };
+    let severity = urgency(left)?;
+    let when = when(left);
     let text = format!("{name} {when}, at {}", tls::date(*not_after));
     // A short-lived certificate always expires soon. It is a problem when its renewal is overdue.
     let is_rotated = (age + 1.0 < facts.uptime_seconds || age + left < DAY) && left > (age + left) / 5.0;
@@ -71,4 +67,45 @@ fn validity(facts: &MemberFacts, certificate: &Certificate) -> Option<Finding> {
         let action = "Renew it. New connections fail once it has expired. See docs/security.md.";
         finding(id, severity, text, action)
     })
+}
+
+/// The finding for the certificate of a connected client.
+fn client(certificate: &Certificate, now: i64) -> Option<Finding> {
+    let severity = client_severity(certificate, now)?;
+    let Certificate { subject, not_after, .. } = certificate;
+    let when = when(*not_after as f64 - now as f64);
+    let text = format!(
+        "a client is connected with the certificate {subject:?}, which {when}, at {}",
+        tls::date(*not_after)
+    );
+    let action = match severity {
+        Advice => "It is short-lived, so make sure that it is renewed automatically.",
+        _ => {
+            "Renew it, unless that is done, and restart that client. It cannot reconnect with an expired certificate."
+        }
+    };
+    Some(finding("client-expiring", severity, text, action))
+}
+
+/// A short-lived certificate never fails the check, and gets advice only on its last day, if it had a whole day.
+pub(crate) fn client_severity(certificate: &Certificate, now: i64) -> Option<Severity> {
+    let left = certificate.not_after as f64 - now as f64;
+    let lifetime = certificate.not_after as f64 - certificate.not_before as f64;
+    match certificate.is_short_lived() {
+        true => (lifetime >= DAY && (0.0..=DAY).contains(&left)).then_some(Advice),
+        // The client may have a renewed file, which only its next connection shows.
+        false => urgency(left).map(|_| Warning),
+    }
+}
+
+/// cert-manager renews a certificate of 90 days when 30 are left.
+fn urgency(seconds_left: f64) -> Option<Severity> {
+    grade(-seconds_left, -21.0 * DAY, -3.0 * DAY)
+}
+
+fn when(seconds_left: f64) -> String {
+    match seconds_left > 0.0 {
+        true => format!("expires in {}", time(seconds_left)),
+        false => format!("expired {} ago", time(-seconds_left)),
+    }
 }

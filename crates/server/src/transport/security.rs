@@ -88,6 +88,11 @@ impl Security {
         all
     }
 
+    /// The certificates of the connected clients, in the order of their expiry.
+    pub(crate) fn client_validities(&self) -> Vec<tls::Validity> {
+        self.client.as_deref().map(Acceptor::client_validities).unwrap_or_default()
+    }
+
     /// Why changed files are not in use. They would stop the next start.
     pub(crate) fn reload_errors(&self) -> Vec<String> {
         let acceptors = [&self.client, &self.peer].into_iter().flatten();

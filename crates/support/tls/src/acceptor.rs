@@ -26,7 +26,7 @@ use crate::settings::Settings;
 use crate::suites;
 use crate::trusted::Trusted;
 use crate::validity::Validity;
-use crate::verify::ClientVerifier;
+use crate::verify::{self, ClientVerifier};
 use crate::words;
 
 /// An encrypted connection that a server accepted.
@@ -57,6 +57,9 @@ pub struct Acceptor {
     /// How many certificates of clients were rejected, and the last reason.
     rejections: Mutex<(u64, String)>,
 }
+
+/// The number of characters that the log has of a rejected certificate's subject. Anyone can send any subject.
+const SUBJECT_CHARS_MAX: usize = 200;
 
 /// The groups for which clients without ML-KEM send a key share. They take a quarter of the time of P-384.
 ///
@@ -105,6 +108,16 @@ impl Acceptor {
     #[must_use]
     pub fn validities(&self) -> Vec<Validity> {
         self.config.current().validities.clone()
+    }
+
+    /// The certificates with which clients are connected, each once, in the order of their expiry. A closed connection may
+    /// count for another second.
+    #[must_use]
+    pub fn client_validities(&self) -> Vec<Validity> {
+        let mut validities = self.open.validities();
+        validities.sort_by(|a, b| (a.not_after, &a.subject).cmp(&(b.not_after, &b.subject)));
+        validities.dedup();
+        validities.into_iter().map(Arc::unwrap_or_clone).collect()
     }
 
     /// Why the files cannot be used, if they have changed for the worse. A new acceptor would fail.
@@ -183,12 +196,16 @@ impl Acceptor {
 
     fn reject(&self, error: &io::Error) -> Rejected {
         let reason = words::of(error);
+        let mut subject = String::new();
         if let Some(Rustls::InvalidCertificate(_)) = error.get_ref().and_then(|inner| inner.downcast_ref()) {
+            subject = shown(&verify::subject());
+            let named = if subject.is_empty() { reason.clone() } else { format!("{reason} (\"{subject}\")") };
             let mut rejections = self.rejections.lock().unwrap_or_else(PoisonError::into_inner);
-            *rejections = (rejections.0 + 1, reason.clone());
+            *rejections = (rejections.0 + 1, named);
         }
         // The probes of many load balancers reset the connection instead of closing it.
-        Rejected::new(if error.kind() == io::ErrorKind::ConnectionReset { "EOF".to_owned() } else { reason })
+        let error = if error.kind() == io::ErrorKind::ConnectionReset { "EOF".to_owned() } else { reason };
+        Rejected { subject, ..Rejected::new(error) }
     }
 
     async fn check_origin<S>(
@@ -206,6 +223,9 @@ impl Acceptor {
             Ok(()) => Ok(()),
             Err(error) => Err(Rejected {
                 error,
+                subject: Validity::parse(certificate)
+                    .map(|parsed| shown(&parsed.subject))
+                    .unwrap_or_default(),
                 server_name: session.server_name().unwrap_or_default().to_owned(),
                 names: Box::new(names),
             }),
@@ -217,13 +237,15 @@ impl Acceptor {
 #[derive(Debug)]
 pub(crate) struct Rejected {
     pub(crate) error: String,
+    /// Safe for a terminal.
+    pub(crate) subject: String,
     server_name: String,
     names: Box<Names>,
 }
 
 impl Rejected {
     fn new(error: String) -> Self {
-        Self { error, server_name: String::new(), names: Box::default() }
+        Self { error, subject: String::new(), server_name: String::new(), names: Box::default() }
     }
 
     fn log(&self, side: Side, remote: Option<SocketAddr>) {
@@ -246,16 +268,21 @@ impl Rejected {
             server_name = self.server_name,
             ip_addresses = ips.join(","),
             dns_names = self.names.dns.join(","),
+            subject = Some(&*self.subject).filter(|subject| !subject.is_empty()),
             error = self.error,
             "rejected connection on {endpoint} endpoint"
         );
     }
 }
 
+/// The beginning of a subject, with escapes for the characters that are not printable.
+fn shown(subject: &str) -> String {
+    subject.escape_debug().take(SUBJECT_CHARS_MAX).collect()
+}
+
 /// All files that the server configuration depends on.
 fn files(settings: &Settings) -> Result<Vec<PathBuf>> {
-    let pair = settings.server_pair()?;
-    let mut files = vec![pair.cert.to_owned(), pair.key.to_owned()];
+    let mut files = settings.server_pair()?.files();
     files.extend(settings.trusted_ca_file.clone());
     Ok(files)
 }

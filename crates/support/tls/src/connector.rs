@@ -16,11 +16,11 @@ use tokio_rustls::rustls::sign::SingleCertAndKey;
 
 use crate::certificate::Usage;
 use crate::error::{Error, Result};
-use crate::load;
+use crate::load::{self, Input, Pair};
 use crate::open_connections::{OpenConnections, Revocable};
 use crate::reload::Reloaded;
 use crate::revocation::Revocations;
-use crate::settings::Settings;
+use crate::settings::{Pem, Settings};
 use crate::suites;
 use crate::trusted::Trusted;
 use crate::validity::Validity;
@@ -66,7 +66,15 @@ impl Connector {
     /// # Errors
     /// The settings contradict each other, or a file is missing or invalid.
     pub fn new(settings: Settings) -> Result<Self> {
-        Self::with_protocol(b"h2", settings)
+        Self::with_pem(settings, Pem::default())
+    }
+
+    /// Like [`new`](Self::new), with certificates or CAs in memory.
+    ///
+    /// # Errors
+    /// As [`new`](Self::new), or the data is invalid.
+    pub fn with_pem(settings: Settings, pem: Pem) -> Result<Self> {
+        Self::with_protocol(b"h2", settings, pem)
     }
 
     /// Creates a connector for HTTP/1.1, which the metrics endpoint uses.
@@ -74,22 +82,20 @@ impl Connector {
     /// # Errors
     /// As [`new`](Self::new).
     pub fn http1(settings: Settings) -> Result<Self> {
-        Self::with_protocol(b"http/1.1", settings)
+        Self::with_protocol(b"http/1.1", settings, Pem::default())
     }
 
-    fn with_protocol(protocol: &'static [u8], settings: Settings) -> Result<Self> {
+    fn with_protocol(protocol: &'static [u8], settings: Settings, pem: Pem) -> Result<Self> {
         settings.check()?;
         let server_name = settings.server_name.clone();
         let limit = settings.handshake_limit;
-        let mut files = Vec::new();
-        if let Some(pair) = settings.client_pair() {
-            files.extend([pair.cert.to_owned(), pair.key.to_owned()]);
-        }
+        let mut files = settings.client_pair().map(Pair::files).unwrap_or_default();
         files.extend(settings.trusted_ca_file.clone());
         let revocations =
             if verifies_servers(&settings) { Revocations::new(&settings, Usage::Server)? } else { None };
         let list = revocations.clone();
-        let config = Arc::new(Reloaded::new(files, move || load_config(protocol, &settings, list.clone()))?);
+        let config =
+            Arc::new(Reloaded::new(files, move || load_config(protocol, &settings, &pem, list.clone()))?);
         let loaded = Arc::clone(&config);
         let open = OpenConnections::new(Usage::Server, revocations, move || loaded.current().trusted.clone());
         Ok(Self { config, open, server_name, limit })
@@ -148,11 +154,18 @@ const fn verifies_servers(settings: &Settings) -> bool {
 fn load_config(
     protocol: &[u8],
     settings: &Settings,
+    pem: &Pem,
     revocations: Option<Arc<Revocations>>,
 ) -> Result<Loaded> {
     let provider = suites::provider(&settings.cipher_suites)?;
+    let cas = pem.trusted_cas.as_deref().map(|cas| Input::Memory("the CAs", cas));
+    let cas = cas.or(settings.trusted_ca_file.as_deref().map(Input::File));
+    let pair = pem.certificate_and_key.as_ref().map(|(cert, key)| Pair {
+        cert: Input::Memory("the certificate", cert),
+        key: Input::Memory("the key", key),
+    });
     let verifier = verifies_servers(settings)
-        .then(|| ServerVerifier::new(settings, &provider, revocations))
+        .then(|| ServerVerifier::new(settings, cas, &provider, revocations))
         .transpose()?;
     let without_host: Arc<dyn ServerCertVerifier> = match &verifier {
         Some(verifier) => Arc::new(verifier.for_host("")),
@@ -163,7 +176,7 @@ fn load_config(
         .map_err(|error| Error::settings(error.to_string()))?
         .dangerous()
         .with_custom_certificate_verifier(without_host);
-    let mut config = match settings.client_pair() {
+    let mut config = match pair.or(settings.client_pair()) {
         Some(pair) => {
             let key = load::certified_key(pair, &provider)?;
             builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(key)))

@@ -74,7 +74,7 @@ pub use crate::key_text::key_text;
 pub use crate::open_connections::Revocable;
 #[cfg(feature = "server")]
 pub use crate::self_signed::self_signed;
-pub use crate::settings::{Settings, Version};
+pub use crate::settings::{Pem, Settings, Version};
 pub use crate::suites::check_cipher_suites;
 pub use crate::validity::Validity;
 pub use crate::words::alert;

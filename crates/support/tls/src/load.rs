@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use tokio_rustls::rustls::crypto::CryptoProvider;
@@ -15,7 +15,45 @@ use x509_parser::prelude::{CertificateRevocationList, FromDer as _};
 use crate::compatible::Compatible;
 use crate::error::{BASE64_OF_BEGIN, Error, Result};
 use crate::key_text::key_text;
-use crate::settings::Pair;
+
+/// Where PEM data is.
+#[derive(Clone, Copy)]
+pub(crate) enum Input<'a> {
+    File(&'a Path),
+    /// What errors call the data, and the data.
+    Memory(&'static str, &'a [u8]),
+}
+
+impl<'a> Input<'a> {
+    pub(crate) fn name(self) -> &'a Path {
+        match self {
+            Self::File(path) => path,
+            Self::Memory(name, _) => Path::new(name),
+        }
+    }
+
+    fn text(self) -> Result<String> {
+        Ok(match self {
+            Self::File(path) => key_text(&read(path)?),
+            Self::Memory(_, bytes) => key_text(bytes),
+        })
+    }
+}
+
+/// A certificate chain and its key.
+#[derive(Clone, Copy)]
+pub(crate) struct Pair<'a> {
+    pub(crate) cert: Input<'a>,
+    pub(crate) key: Input<'a>,
+}
+
+impl Pair<'_> {
+    /// The files to watch for changes.
+    pub(crate) fn files(self) -> Vec<PathBuf> {
+        let files = [self.cert, self.key].into_iter().filter(|input| matches!(input, Input::File(_)));
+        files.map(|file| file.name().to_owned()).collect()
+    }
+}
 
 fn read(path: &Path) -> Result<Vec<u8>> {
     fs::read(path).map_err(|source| Error::File { path: path.to_owned(), source })
@@ -42,8 +80,9 @@ fn sections<T: PemObject>(path: &Path, text: &str) -> impl Iterator<Item = Resul
 }
 
 /// The certificates in a PEM file, at least one.
-pub(crate) fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>> {
-    let text = key_text(&read(path)?);
+pub(crate) fn certificates(input: Input<'_>) -> Result<Vec<CertificateDer<'static>>> {
+    let path = input.name();
+    let text = input.text()?;
     let certificates = sections(path, &text).collect::<Result<Vec<_>>>()?;
     if certificates.is_empty() {
         return Err(content(path, lack("certificate", &text)));
@@ -52,8 +91,9 @@ pub(crate) fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>> 
 }
 
 /// The first private key in a PEM file: PKCS #1, PKCS #8 or SEC1.
-fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>> {
-    let text = key_text(&read(path)?);
+fn private_key(input: Input<'_>) -> Result<PrivateKeyDer<'static>> {
+    let path = input.name();
+    let text = input.text()?;
     match sections(path, &text).next() {
         Some(Ok(key)) => Ok(key),
         _ if text.contains("BEGIN ENCRYPTED") || text.contains("Proc-Type: 4,ENCRYPTED") => {
@@ -93,13 +133,13 @@ pub(crate) fn certified_key(pair: Pair<'_>, provider: &CryptoProvider) -> Result
     match CertifiedKey::from_der(compatible.collect(), key, provider) {
         Ok(key) => Ok(Arc::new(CertifiedKey { cert: certificates, ..key })),
         Err(Rustls::InconsistentKeys(InconsistentKeys::KeyMismatch)) => {
-            Err(content(pair.key, "tls: private key does not match public key"))
+            Err(content(pair.key.name(), "tls: private key does not match public key"))
         }
         Err(Rustls::General(_)) => Err(content(
-            pair.key,
+            pair.key.name(),
             "tls: the private key must be RSA (2048 to 8192 bits), ECDSA (P-256, P-384 or P-521) or Ed25519",
         )),
-        Err(error) => Err(content(pair.cert, error)),
+        Err(error) => Err(content(pair.cert.name(), error)),
     }
 }
 

@@ -1,4 +1,5 @@
-//! Ends the open connections whose certificate is revoked, or whose CA has left the trusted file.
+//! Ends the open connections whose certificate is revoked, or whose CA has left the trusted file. Also knows the
+//! certificates of the connected clients.
 //!
 //! One task per side checks the files while connections are open. A connection learns the result at its next read or
 //! write, so no protocol above TLS needs a rule of its own.
@@ -18,6 +19,7 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, UnixTime};
 use crate::certificate::Usage;
 use crate::revocation::{self, Revocations, Serial};
 use crate::trusted::Trusted;
+use crate::validity::Validity;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The wait after the trusted file has only lost CAs, as in the last step of a rotation. A file that is being written
@@ -39,12 +41,16 @@ pub(crate) struct OpenConnections {
 #[derive(Debug, Default)]
 struct Watched {
     connections: Vec<Connection>,
+    /// Those of the connections, also while the task has taken the connections to check them.
+    validities: Vec<Arc<Validity>>,
     task: Option<JoinHandle<()>>,
 }
 
 #[derive(Debug)]
 struct Connection {
     chain: Vec<CertificateDer<'static>>,
+    /// `None` for a server's certificate.
+    validity: Option<Arc<Validity>>,
     /// Empty without a revocation list.
     serials: Vec<Serial>,
     opened: UnixTime,
@@ -67,6 +73,11 @@ impl OpenConnections {
         self.revocations.as_ref()?.reload_error()
     }
 
+    /// The certificate of each connected client.
+    pub(crate) fn validities(&self) -> Vec<Arc<Validity>> {
+        self.watched().validities.clone()
+    }
+
     /// Makes a socket fail once the files reject the chain that its handshake has verified with `trusted`.
     pub(crate) fn watch<S>(
         self: &Arc<Self>,
@@ -74,7 +85,12 @@ impl OpenConnections {
         chain: Option<&[CertificateDer<'static>]>,
         trusted: Option<Arc<Trusted>>,
     ) {
-        let Some(chain) = chain.filter(|_| trusted.is_some() || self.revocations.is_some()) else { return };
+        let is_client = matches!(self.usage, Usage::Client);
+        let Some(chain) = chain.filter(|_| is_client || trusted.is_some() || self.revocations.is_some())
+        else {
+            return;
+        };
+        let validity = chain.first().filter(|_| is_client).and_then(Validity::parse).map(Arc::new);
         let serials = self.revocations.as_ref().and_then(|list| list.serials(chain).ok()).unwrap_or_default();
         let (end, receiver) = oneshot::channel();
         socket.state = State::Watched(receiver);
@@ -85,7 +101,8 @@ impl OpenConnections {
         }
         let chain = chain.to_vec();
         let opened = UnixTime::now();
-        watched.connections.push(Connection { chain, serials, opened, trusted, end });
+        watched.validities.extend(validity.clone());
+        watched.connections.push(Connection { chain, validity, serials, opened, trusted, end });
     }
 
     async fn check_while_open(self: Arc<Self>, mut trusted: Option<Arc<Trusted>>) {
@@ -121,6 +138,8 @@ impl OpenConnections {
             }
             let mut watched = self.watched();
             watched.connections.append(&mut kept);
+            watched.validities =
+                watched.connections.iter().filter_map(|open| open.validity.clone()).collect();
             if watched.connections.is_empty() {
                 watched.task = None;
                 return;

@@ -1,12 +1,13 @@
 //! TLS settings, for one side of a member or for a client.
 
 use std::fmt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use tokio_rustls::rustls::{SupportedProtocolVersion, version};
 
 use crate::error::{Error, Result, shown_path};
+use crate::load::{Input, Pair};
 use crate::suites::check_cipher_suites;
 
 /// The timeout of a handshake, as in etcd.
@@ -111,11 +112,19 @@ impl Default for Settings {
     }
 }
 
-/// A certificate file and the file of its key.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Pair<'a> {
-    pub(crate) cert: &'a Path,
-    pub(crate) key: &'a Path,
+/// PEM data that a [`Connector`](crate::Connector) uses in place of the files in its settings.
+#[derive(Clone, Default)]
+pub struct Pem {
+    /// The trusted CAs.
+    pub trusted_cas: Option<Vec<u8>>,
+    /// The client's certificate chain, and its private key.
+    pub certificate_and_key: Option<(Vec<u8>, Vec<u8>)>,
+}
+
+impl fmt::Debug for Pem {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Pem").finish_non_exhaustive()
+    }
 }
 
 impl Settings {
@@ -185,7 +194,7 @@ impl Settings {
     /// The certificate to present as a server.
     pub(crate) fn server_pair(&self) -> Result<Pair<'_>> {
         match (&self.cert_file, &self.key_file) {
-            (Some(cert), Some(key)) => Ok(Pair { cert, key }),
+            (Some(cert), Some(key)) => Ok(Pair { cert: Input::File(cert), key: Input::File(key) }),
             _ => Err(self.incomplete_pair()),
         }
     }
@@ -193,7 +202,7 @@ impl Settings {
     /// The certificate to present as a client, if there is one.
     pub(crate) fn client_pair(&self) -> Option<Pair<'_>> {
         match (&self.client_cert_file, &self.client_key_file) {
-            (Some(cert), Some(key)) => Some(Pair { cert, key }),
+            (Some(cert), Some(key)) => Some(Pair { cert: Input::File(cert), key: Input::File(key) }),
             _ => self.server_pair().ok(),
         }
     }

@@ -1,5 +1,6 @@
 //! Handshakes between both sides over an in-memory pipe, with certificates created by the test.
 
+mod clients;
 mod key_exchange;
 mod removed_ca;
 mod secrets;
@@ -545,7 +546,7 @@ fn files_are_read_as_editors_save_them() {
         write(&files.key, &key);
         write(&list, &[1, 2].map(|serial| save(&authority.revoke(&[serial]).pem().unwrap())).concat());
         Acceptor::new(files.settings(), Side::Client).unwrap();
-        assert_eq!(crate::load::certificates(&files.cert).unwrap().len(), 2);
+        assert_eq!(crate::load::certificates(crate::load::Input::File(&files.cert)).unwrap().len(), 2);
         let revoked = crate::load::Revoked::read(&list).unwrap();
         assert!(revoked.contains(None, &[1]) && revoked.contains(None, &[2]));
     }

@@ -9,7 +9,6 @@
 //! from `openssl req -x509` are. Go does the same, and users rely on it.
 
 use std::iter;
-use std::path::Path;
 
 use tokio_rustls::rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms};
 use tokio_rustls::rustls::pki_types::{CertificateDer, SignatureVerificationAlgorithm, UnixTime};
@@ -22,7 +21,7 @@ use webpki::{
 use crate::certificate::{Usage, check_trusted, may_issue, parse};
 use crate::compatible::{AsSigned, Compatible};
 use crate::error::{Error, Result};
-use crate::load;
+use crate::load::{self, Input};
 use crate::uri_constraints;
 use crate::verify::Refusal;
 
@@ -36,9 +35,9 @@ pub(crate) struct Trusted {
 
 impl Trusted {
     /// Reads the certificates in a file, or those that the system trusts.
-    pub(crate) fn read(file: Option<&Path>, provider: &CryptoProvider) -> Result<Self> {
+    pub(crate) fn read(file: Option<Input<'_>>, provider: &CryptoProvider) -> Result<Self> {
         let (certificates, file) = match file {
-            Some(file) => (load::certificates(file)?, Some(file)),
+            Some(file) => (load::certificates(file)?, Some(file.name())),
             None => (rustls_native_certs::load_native_certs().certs, None),
         };
         let mut roots = RootCertStore::empty();

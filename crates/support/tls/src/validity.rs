@@ -4,8 +4,9 @@ use std::path::Path;
 
 use tokio_rustls::rustls::pki_types::CertificateDer;
 
+use crate::certificate;
 use crate::connector::ClientStream;
-use crate::{certificate, load};
+use crate::load::{self, Input};
 
 /// The period of a certificate, in seconds since 1970.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -53,7 +54,7 @@ impl Validity {
         [chain, trusted].concat()
     }
 
-    fn parse(der: &CertificateDer<'_>) -> Option<Self> {
+    pub(crate) fn parse(der: &CertificateDer<'_>) -> Option<Self> {
         let parsed = certificate::parse(der).ok()?;
         Some(Self {
             subject: parsed.subject().to_string(),
@@ -67,7 +68,7 @@ impl Validity {
 }
 
 fn read(path: Option<&Path>) -> Vec<CertificateDer<'static>> {
-    path.and_then(|path| load::certificates(path).ok()).unwrap_or_default()
+    path.and_then(|path| load::certificates(Input::File(path)).ok()).unwrap_or_default()
 }
 
 #[cfg(test)]

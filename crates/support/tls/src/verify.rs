@@ -18,9 +18,11 @@ use crate::certificate::{Names, Usage};
 use crate::compatible::Compatible;
 use crate::error::Result;
 use crate::host;
+use crate::load::Input;
 use crate::revocation::Revocations;
 use crate::settings::Settings;
 use crate::trusted::Trusted;
+use crate::validity::Validity;
 
 /// A refusal for which rustls has no kind of error.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -37,6 +39,8 @@ thread_local! {
     /// The text of the last refusal. rustls chooses the alert by the kind of [`CertificateError`], and the kinds
     /// with the right alerts have no room for a text. The log takes it from here, in the same poll of the handshake.
     static REASON: RefCell<String> = const { RefCell::new(String::new()) };
+    /// The subject of the last client certificate that was refused, which reaches the log in the same way.
+    static SUBJECT: RefCell<String> = const { RefCell::new(String::new()) };
 }
 
 /// Refuses a certificate with the alert of `error`: `Revoked`, or `NotValidForName` for `bad certificate`.
@@ -48,6 +52,11 @@ fn refuse(error: CertificateError, reason: String) -> Rustls {
 /// The reason for which this thread has just refused a certificate.
 pub(crate) fn reason() -> String {
     REASON.take()
+}
+
+/// The subject of the client certificate that this thread has just refused; empty if it has none that can be read.
+pub(crate) fn subject() -> String {
+    SUBJECT.take()
 }
 
 /// The checks after the chain.
@@ -101,7 +110,7 @@ impl ClientVerifier {
         provider: &CryptoProvider,
         revocations: Option<Arc<Revocations>>,
     ) -> Result<Self> {
-        let trusted = Trusted::read(settings.trusted_ca_file.as_deref(), provider)?;
+        let trusted = Trusted::read(settings.trusted_ca_file.as_deref().map(Input::File), provider)?;
         Ok(Self {
             hints: trusted.names(),
             trusted: Arc::new(trusted),
@@ -121,8 +130,10 @@ impl ClientCertVerifier for ClientVerifier {
         others: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Rustls> {
-        self.trusted.verify(certificate, others, Usage::Client, now)?;
-        self.rules.check(certificate, others)?;
+        let trusted = self.trusted.verify(certificate, others, Usage::Client, now);
+        trusted.and_then(|()| self.rules.check(certificate, others)).inspect_err(|_| {
+            SUBJECT.set(Validity::parse(certificate).map(|parsed| parsed.subject).unwrap_or_default());
+        })?;
         Ok(ClientCertVerified::assertion())
     }
 
@@ -161,10 +172,11 @@ pub(crate) struct ServerVerifier {
 impl ServerVerifier {
     pub(crate) fn new(
         settings: &Settings,
+        cas: Option<Input<'_>>,
         provider: &CryptoProvider,
         revocations: Option<Arc<Revocations>>,
     ) -> Result<Self> {
-        let trusted = Trusted::read(settings.trusted_ca_file.as_deref(), provider)?;
+        let trusted = Trusted::read(cas, provider)?;
         // etcd checks no server for revocation. But a member that is dialed gets the log, and can call back in a tunnel.
         let rules = Rules::new(settings, revocations);
         Ok(Self { trusted: Arc::new(trusted), rules: Arc::new(rules), host: String::new() })

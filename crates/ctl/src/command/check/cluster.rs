@@ -65,8 +65,9 @@ pub(super) static COMMAND: Command =
          memory        60 % of the keys' budget; critical from 95 %; advice if there is\n\
          \x20             no memory limit\n\
          descriptors   80 % of the connection limit; critical at the limit\n\
-         certificates  21 days before expiry, critical from 3; 10 client certificates\n\
-         \x20             rejected in a minute\n\
+         certificates  21 days before expiry, critical from 3; 21 days for a connected\n\
+         \x20             client whose certificate was issued for 30 days or more;\n\
+         \x20             10 client certificates rejected in a minute\n\
          compaction    none for a day: advice, and a warning from half the quota\n\
          clocks        1 minute off; advice from 10 s\n\
          backup        lacks a revision for 8 s, and has saved nothing for a minute\n\

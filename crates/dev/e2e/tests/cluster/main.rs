@@ -9,6 +9,7 @@ mod auth;
 mod compaction_key;
 mod diagnosis;
 mod disks;
+mod endpoints;
 mod frozen;
 mod headers;
 mod leaderless_watches;

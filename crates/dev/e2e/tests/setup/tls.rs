@@ -1,6 +1,7 @@
 //! TLS for members and clients, with certificates from `contrib/make-certs`.
 
 mod certificates;
+mod clients;
 mod console;
 mod go_rules;
 mod key_exchange;

@@ -100,8 +100,10 @@ impl Trends {
 
     fn facts_at(&self, now: &TrendSample) -> MemberFacts {
         let syncing = self.node.syncing_for().unwrap_or_default();
+        let unix = self.member.clock.unix().as_secs().cast_signed();
         MemberFacts {
-            now: self.member.clock.unix().as_secs().cast_signed(),
+            now: unix,
+            client_certificates: diagnosis::Certificate::of_clients(self.security.client_validities(), unix),
             uptime_seconds: now.at.as_secs_f64(),
             ..recent(self.samples.lock().make_contiguous(), now, syncing)
         }

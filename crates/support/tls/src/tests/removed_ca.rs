@@ -115,7 +115,8 @@ fn an_expired_or_cross_signed_chain_stays_trusted_while_it_leads_to_a_ca() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("trusted");
     fs::write(&file, new.pem()).unwrap();
-    let trusted = Trusted::read(Some(&file), &suites::provider(&[]).unwrap()).unwrap();
+    let trusted =
+        Trusted::read(Some(crate::load::Input::File(&file)), &suites::provider(&[]).unwrap()).unwrap();
     let in_1998 = UnixTime::since_unix_epoch(Duration::from_secs(900_000_000));
     assert!(trusted.still_trusts(&chain, Usage::Client, in_1998));
     assert!(!trusted.still_trusts(&chain[..2], Usage::Client, in_1998));

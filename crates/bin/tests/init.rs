@@ -586,7 +586,7 @@ fn line_ends_and_permissions_from_git_or_zip_are_no_edits() {
         let (_, warnings) = workstation.init("prod");
         assert!(warnings.lines().all(|line| line.ends_with("is private now")), "{warnings}");
         assert_eq!(workstation.read("a/.versions").trim(), history.trim());
-        for script in ["a/install", "root/grant", "root/env", "root/bucket.awk"] {
+        for script in ["a/install", "root/grant", "root/revoke", "root/env", "root/bucket.awk"] {
             assert!(!workstation.read(script).contains('\r'), "{script}");
         }
         assert_eq!(workstation.path("a/install").metadata().unwrap().mode() & 0o777, 0o700);
@@ -762,7 +762,31 @@ fn a_backup_and_kubernetes_can_be_added_later() {
         let lines = text.lines().filter(|line| line.starts_with("ETCD_") && !line.contains("_TOKEN="));
         lines.map(str::to_owned).collect::<BTreeSet<_>>()
     };
-    assert_eq!(variables(&workstation), variables(&direct));
+    let own_users = "ETCD_AUTH_ROOT_USERS=etcd-rs-backup,kube-apiserver".to_owned();
+    assert_eq!(&variables(&workstation) | &[own_users].into(), variables(&direct));
+}
+
+#[test]
+fn only_a_new_cluster_has_own_users_for_kubernetes_and_the_backup() {
+    let flags = "--kubernetes --backup gs://bucket/prod";
+    let users = |workstation: &Workstation| {
+        ["kube-apiserver/client.crt", "a/backup-client.crt"].map(|file| {
+            let pem = workstation.read(file);
+            let (_, pem) = x509_parser::pem::parse_x509_pem(pem.as_bytes()).unwrap();
+            pem.parse_x509().unwrap().subject().to_string()
+        })
+    };
+    let new = Workstation::with_cluster(flags);
+    new.init("prod --renew");
+    assert_eq!(users(&new), ["CN=kube-apiserver", "CN=etcd-rs-backup"]);
+    let existing = Workstation::with_cluster("");
+    existing.init(&format!("prod {flags}"));
+    let standby = Workstation::with_cluster(&format!("{flags} --standby-of http://10.0.9.1:2379"));
+    new.init("prod --standby-of http://10.0.9.1:2379");
+    for workstation in [existing, standby, new] {
+        assert_eq!(users(&workstation), ["CN=root", "CN=root"]);
+        assert!(!workstation.read("a/etcd-rs.env").contains("ROOT_USERS"));
+    }
 }
 
 #[test]

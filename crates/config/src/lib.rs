@@ -264,6 +264,8 @@ pub struct Config {
     pub memory_limit_bytes: Option<usize>,
     /// A file with the password of root, with which the member enables authentication before it serves clients.
     pub auth_root_password_file: Option<PathBuf>,
+    /// With that file: further users with the role root, who log in by certificate.
+    pub auth_root_users: Vec<String>,
     /// Whether a client certificate also names the user of a JSON request.
     pub json_cert_auth: bool,
     /// Whether the only URI in a client certificate takes the place of the common name, if that user exists.
@@ -373,6 +375,7 @@ impl Default for Config {
             peer_skip_url_verification: false,
             memory_limit_bytes: None,
             auth_root_password_file: None,
+            auth_root_users: Vec::new(),
             json_cert_auth: false,
             client_cert_user_by_uri: false,
             backup_location: String::new(),

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::table::{Flag, Kind, flag, flags};
-use super::value::{number, path, put, unless_zero};
+use super::value::{number, path, put, sorted_list, unless_zero};
 
 pub(super) const FLAGS: &[Flag] = flags! {
     "auth-token", Kind::Text, "simple", [auth_token: token],
@@ -14,6 +14,9 @@ pub(super) const FLAGS: &[Flag] = flags! {
     "auth-root-password-file", Kind::Path, "", [auth_root_password_file: path],
         "If authentication is disabled at the start, give root this password and enable authentication before \
          serving clients. A restore sets the password, too (only in etcd-rs).";
+    "auth-root-users", Kind::List, "", [auth_root_users: sorted_list],
+        "With --auth-root-password-file: further users with the role root and without a password. They are created \
+         when authentication is enabled, and after a restore (only in etcd-rs).";
     "bcrypt-cost", Kind::Number("4..31"), "10", [bcrypt_cost: number],
         "Cost of hashing passwords with bcrypt; each step doubles the time.";
 };

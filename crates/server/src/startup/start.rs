@@ -227,8 +227,14 @@ async fn open_log(
     let peer_handler = PeerHandler::new(Arc::clone(&member));
     let mut log = log_config(&config, &data_dir, &member, forced);
     log.bootstrap = origin.founders();
-    let is_founding = log.bootstrap.len() == 1 && !data_dir.has_had_log();
-    let root_password = config.auth_root_password_file.clone().map(|file| RootPassword { file, is_founding });
+    let is_first_start = !log.bootstrap.is_empty() && !data_dir.has_had_log();
+    let is_founding = is_first_start && log.bootstrap.len() == 1;
+    let root_password = config.auth_root_password_file.clone().map(|file| RootPassword {
+        file,
+        users: config.auth_root_users.clone(),
+        is_first_start,
+        is_founding,
+    });
     if !log.bootstrap.is_empty() {
         member.life.found();
     }

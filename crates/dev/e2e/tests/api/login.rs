@@ -140,6 +140,37 @@ fn a_password_in_the_place_of_its_file_is_not_logged() {
     });
 }
 
+#[test]
+fn a_root_user_is_created_for_a_new_or_a_restored_cluster_but_not_at_a_restart() {
+    e2e::run_alone(async {
+        let mut member = Member::stopped(e2e::Target::Binary);
+        let file = member.scratch().join("password").display().to_string();
+        std::fs::write(&file, "secret").unwrap();
+        let flags = [
+            "--auth-root-users=backup,revoked",
+            "--bcrypt-cost=4",
+            &format!("--auth-root-password-file={file}"),
+        ];
+        let flags = flags.map(str::to_owned);
+        member.add_flags(flags.clone());
+        member.launch().await;
+        let root = |member: &Member| e2e::Shell::ours(member).with(&["--user=root:secret"]);
+        root(&member).says(&["user", "delete", "backup"]);
+        root(&member).says(&["user", "revoke-role", "revoked", "root"]);
+        member.stop("TERM").await;
+        member.launch().await;
+        assert_eq!(root(&member).says(&["user", "list"]), "revoked\nroot\n");
+
+        let snapshot = member.scratch().join("saved.db");
+        root(&member).says(&["snapshot", "save", snapshot.to_str().unwrap()]);
+        let (mut restored, _) = Member::restored(e2e::Target::Binary, &snapshot, &[]);
+        restored.add_flags(flags);
+        restored.launch().await;
+        assert_eq!(root(&restored).says(&["user", "get", "backup"]), "User: backup\nRoles: root\n");
+        assert_eq!(root(&restored).says(&["user", "get", "revoked"]), "User: revoked\nRoles:\n");
+    });
+}
+
 /// Regression: a line of blanks became a part of root's password without a message.
 #[test]
 fn a_password_file_with_a_second_line_causes_a_warning_and_still_logs_in() {

@@ -15,7 +15,8 @@ start_store() { # NUMBER FLAG...
     # shellcheck disable=SC2046 # Each flag is a word.
     etcd-rs $(member_flags "$1") --listen-peer-urls="$host:2380" --{listen,advertise}-client-urls="$host:2379" \
         --{peer-,}cert-file="k8s/$name/server.crt" --{peer-,}key-file="k8s/$name/server.key" \
-        --trusted-ca-file "k8s/$name/ca.crt" --client-cert-auth --auth-root-password-file k8s/root/root-password "${@:2}"
+        --trusted-ca-file "k8s/$name/ca.crt" --client-cert-auth --auth-root-password-file k8s/root/root-password \
+        --auth-root-users kube-apiserver "${@:2}"
     all_ready
 }
 

@@ -37,6 +37,15 @@ awk '/^## Lock out a host/ { section = 1 } block && /^```/ { exit } block; secti
     "$ROOT/docs/security.md" >steps
 # shellcheck source=/dev/null
 . ./steps
+# The script can be repeated, and refuses what would leave a certificate valid.
+prod/root/revoke node1/peer.crt
+fails 'is no certificate from the CAs' prod/root/revoke node1/peer.key
+mv prod/revoked .
+fails 'revoked is missing' prod/root/revoke node1/peer.crt
+mv revoked prod/
+echo ETCD_CLIENT_CRL_FILE=/etc/other.pem >>prod/cluster.env
+fails 'names another list' prod/root/revoke node1/peer.crt
+sed -i /other.pem/d prod/cluster.env
 etcd-rs-utl deploy prod --yes
 
 opens 2379 ca prod/root/client

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::host_address::HostAddress;
 use super::mount;
-use super::request::ROOT;
+use super::request::{BACKUP_USER, ROOT};
 
 /// The line of root's `env` that exports the credentials for the bucket.
 pub(super) const BUCKET_EXPORT: &str = "if [ -e \"$etcd_client_dir/bucket.env\" ]; then \
@@ -34,6 +34,10 @@ pub(super) struct ClusterPlan {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_marked: bool,
     pub(super) kubernetes: bool,
+    /// The users that the members create for kube-apiserver and the backup. Only the first run of a new cluster sets them,
+    /// because a running cluster would lack them until its next restart. Without its own user, each is root.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) own_users: Vec<String>,
 }
 
 impl ClusterPlan {
@@ -54,6 +58,10 @@ impl ClusterPlan {
         hosts.retain(|host| addresses.contains(&host));
         self.kept_hosts = Some(hosts);
         self.is_guarded = (old.kept_hosts.is_none() || old.is_guarded) && old.guards(self);
+    }
+
+    pub(super) fn backup_user(&self) -> &'static str {
+        if self.own_users.iter().any(|user| user == BACKUP_USER) { BACKUP_USER } else { ROOT }
     }
 
     /// The location of the backup, unless that is a bucket.
@@ -114,6 +122,12 @@ BACKUP_FLAGS=\"--retention=7d --listen-metrics=:2382\"
             |(name, address): (_, &HostAddress)| format!("{name}=https://{}:2380", address.bracketed());
         let cluster = self.members.iter().map(peer).collect::<Vec<_>>().join(",");
         let token = &self.token;
+        let users = match self.own_users.join(",") {
+            none if none.is_empty() => none,
+            users => {
+                format!("# It also creates these users, with the role root.\nETCD_AUTH_ROOT_USERS={users}\n")
+            }
+        };
         let settings = format!(
             "\
 # The settings of the member {name}. `etcd-rs-utl` derives them from cluster.env. An edit in the member's directory
@@ -144,7 +158,7 @@ ETCD_PEER_TRUSTED_CA_FILE=/etc/etcd-rs/peer-ca.crt
 
 # The member creates the user root and enables authentication before it serves its first client.
 ETCD_AUTH_ROOT_PASSWORD_FILE=/etc/etcd-rs/root-password
-
+{users}
 # /livez, /readyz and /metrics, without TLS or authentication. They show no keys.
 ETCD_LISTEN_METRICS_URLS=http://{listen}:2381
 "
@@ -169,13 +183,14 @@ ETCD_BACKUP_KEY_FILE=/etc/etcd-rs/backup.key
     pub(super) fn backup_settings(&self) -> Option<String> {
         let location = self.backup.as_ref()?;
         let endpoints = self.endpoints();
+        let user = self.backup_user();
         Some(format!(
             "\
 # The settings of the service etcd-rs-backup, which `etcd-rs-utl` derives from backup.env. One host runs it.
 
 BACKUP_LOCATION='{location}'
 
-# The certificate names the user root.
+# The certificate names the user {user}.
 ETCDCTL_ENDPOINTS={endpoints}
 ETCDCTL_CACERT=/etc/etcd-rs/ca.crt
 ETCDCTL_CERT=/etc/etcd-rs/backup-client.crt

@@ -18,6 +18,8 @@ pub(super) const AUTHORITIES: &str = "authorities";
 pub(super) const ROOT: &str = "root";
 /// The client that `--kubernetes` adds.
 pub(super) const API_SERVER: &str = "kube-apiserver";
+/// The user of the backup's service.
+pub(super) const BACKUP_USER: &str = "etcd-rs-backup";
 /// The file with the plan of the last run.
 pub(super) const PLAN_FILE: &str = "cluster.json";
 

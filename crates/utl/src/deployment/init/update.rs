@@ -9,7 +9,7 @@
 //! MEMBER/         server.*, peer.*, install, .versions; derived: etcd-rs.env, root-password, the cluster's files
 //!                 with a backup: backup.key, bucket.env; on one member also etcd-rs-backup.env, backup-client.*
 //! CLIENT/         ca.crt, client.*, env
-//! root/           a client that also has root-password, grant, backup.key, bucket.env and bucket.awk
+//! root/           a client that also has root-password, grant, revoke, backup.key, bucket.env and bucket.awk
 //! ```
 //!
 //! The certificates say who the members and clients are, so the directories of `make-certs` need no conversion.
@@ -34,7 +34,7 @@ use super::file_changes::{FileChanges, PRIVATE, PUBLIC, SCRIPT, failed};
 use super::host_address::HostAddress;
 use super::next_steps::quoted;
 use super::plan::{BUCKET_EXPORT, ClusterPlan, RELEASED_BUCKET_EXPORT};
-use super::request::{API_SERVER, AUTHORITIES, InitRequest, PLAN_FILE, ROOT, is_name};
+use super::request::{API_SERVER, AUTHORITIES, BACKUP_USER, InitRequest, PLAN_FILE, ROOT, is_name};
 use super::shared_files::CLUSTER_FILES;
 use super::shared_variables::{BACKUP_SETTINGS, MEMBER_SETTINGS};
 use super::{INSTALL, hex, mount, versions};
@@ -89,7 +89,19 @@ impl DirectoryUpdate {
             None => holders.token(&changes)?,
         };
         let is_takeover = token.is_none() && !holders.members.is_empty();
-        holders.add(request, kubernetes)?;
+        let mut own_users = match &old {
+            Some(old) => old.own_users.clone(),
+            None if holders.members.is_empty() => {
+                let users = [request.backup.as_ref().map(|_| BACKUP_USER), kubernetes.then_some(API_SERVER)];
+                users.into_iter().flatten().map(str::to_owned).collect()
+            }
+            None => Vec::new(),
+        };
+        // A standby has the users of its source.
+        for name in own_users.extract_if(.., |_| request.standby.is_some()) {
+            holders.clients.entry(name).and_modify(|user| *user = ROOT.to_owned());
+        }
+        holders.add(request, kubernetes, &own_users)?;
 
         let client_ca = open_authority(&mut changes, &holders, "ca", "etcd client authority")?;
         let peer_ca = open_authority(&mut changes, &holders, "peer-ca", "etcd peer authority")?;
@@ -102,6 +114,7 @@ impl DirectoryUpdate {
             backup: request.backup.clone().or_else(|| old.as_ref()?.backup.clone()),
             is_marked: false,
             kubernetes,
+            own_users,
         };
         // The mark counts also while this workstation does not have the network mount.
         plan.is_marked = old.as_ref().is_some_and(|old| old.is_marked && old.backup == plan.backup)
@@ -148,6 +161,7 @@ impl DirectoryUpdate {
             update.client(name, user, &client_ca)?;
         }
         update.script(&format!("{ROOT}/grant"), include_str!("scripts/grant"), SCRIPT)?;
+        update.script(&format!("{ROOT}/revoke"), include_str!("scripts/revoke"), SCRIPT)?;
         let password = generate::<[u8; 16]>(&SystemRandom::new()).map_err(Failure::error)?;
         update.share_secret("root-password", hex(&password.expose()) + "\n")?;
         update.backup(&members, &client_ca)?;
@@ -298,7 +312,8 @@ impl DirectoryUpdate {
                 self.changes.create(BACKUP_SETTINGS.source, defaults.replace("--retention=7d ", ""), PRIVATE);
             }
         }
-        let holder = CertificateHolder { common_name: ROOT.to_owned(), addresses: Vec::new() };
+        let holder =
+            CertificateHolder { common_name: self.plan.backup_user().to_owned(), addresses: Vec::new() };
         hosts.iter().try_for_each(|name| self.certificate(name, "backup-client", &holder, client_ca))?;
         self.derive_variables(&BACKUP_SETTINGS, &hosts)
     }
@@ -414,11 +429,12 @@ impl Holders {
             .find_map(|text| env_file::values(text).remove("ETCD_INITIAL_CLUSTER_TOKEN")))
     }
 
-    fn add(&mut self, request: &InitRequest, kubernetes: bool) -> Result {
+    fn add(&mut self, request: &InitRequest, kubernetes: bool, own_users: &[String]) -> Result {
         self.members.extend(request.members.clone());
         // kube-apiserver compacts, which only the role root may do.
         for name in [ROOT].into_iter().chain(kubernetes.then_some(API_SERVER)) {
-            self.clients.entry(name.to_owned()).or_insert_with(|| ROOT.to_owned());
+            let user = if own_users.iter().any(|user| user == name) { name } else { ROOT };
+            self.clients.entry(name.to_owned()).or_insert_with(|| user.to_owned());
         }
         for (name, user) in &request.clients {
             let user = user.as_ref().or(self.clients.get(name)).unwrap_or(name).clone();

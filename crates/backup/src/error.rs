@@ -95,4 +95,4 @@ macro_rules! state_errors {
     )*};
 }
 
-state_errors!(backend::Error, boltdb::Error, lease::Error, mvcc::Error);
+state_errors!(backend::Error, boltdb::Error, lease::Error, mvcc::Error, snapshot::Error);

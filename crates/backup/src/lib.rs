@@ -8,7 +8,8 @@
 //! |---|---|
 //! | [`Backup::run`] | follows a source, saves segments and snapshots, and deletes old ones |
 //! | [`Store::catalog`] | what can be restored, by the names alone |
-//! | [`Backup::restore`] | rebuilds the state of one point, for a [snapshot](Restored::write) or [keys](Restored::restore_keys) |
+//! | [`Backup::restore`] | rebuilds the state of one point, for a [snapshot](Restored::write) or [keys](Restored::range) |
+//! | [`SnapshotFile::open`] | reads keys from an ordinary snapshot instead |
 //! | [`Backup::verify`] | reads and replays everything |
 //!
 //! A chain survives restarts of the backup and failures of members. A new chain starts when:
@@ -46,12 +47,12 @@ mod listed;
 mod name;
 mod replay;
 mod restore;
-mod restore_keys;
 mod retention;
 mod run;
 mod seal;
 mod segment;
 mod sighting;
+mod snapshot_file;
 mod store;
 #[cfg(test)]
 mod tests;
@@ -66,8 +67,8 @@ pub use error::{Error, Result};
 pub use keys::Keys;
 pub use name::ChainId;
 pub use restore::{RestoreOptions, Restored};
-pub use restore_keys::{KeyOptions, KeyOutcome};
 pub use run::{Level, Monitor, RunOptions};
+pub use snapshot_file::SnapshotFile;
 pub use store::Store;
 pub use verify::Verified;
 

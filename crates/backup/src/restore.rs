@@ -3,8 +3,10 @@
 use std::fs::File;
 use std::time::Duration;
 
+use api::mvccpb::KeyValue;
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt as _, TryFutureExt as _, stream};
+use mvcc::RangeOptions;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
@@ -54,6 +56,20 @@ impl Restored {
     #[must_use]
     pub fn keys(&self) -> u64 {
         self.replay.reader().keys()
+    }
+
+    /// Reads keys at the point, or at an earlier revision from [`compact_revision`](Self::compact_revision) on.
+    ///
+    /// # Errors
+    /// The state does not have the revision, or cannot be read.
+    pub fn range(&self, options: &RangeOptions) -> Result<Vec<KeyValue>> {
+        Ok(self.replay.reader().range(options)?.key_values()?)
+    }
+
+    /// The revision at which the history of this state begins.
+    #[must_use]
+    pub fn compact_revision(&self) -> i64 {
+        self.replay.reader().compact_revision()
     }
 
     /// The highest revision anywhere in the backup. Clients have seen at least this one.

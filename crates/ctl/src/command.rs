@@ -28,6 +28,7 @@ mod get;
 pub mod help;
 mod history;
 mod key_files;
+mod key_range;
 mod lease;
 mod lock;
 mod ls;

@@ -147,19 +147,18 @@ impl Parsed {
                 .find(|flag| flag.short == Some(letter))
                 .ok_or_else(|| unknown_shorthand(letter, arg, letters.as_str()))?;
             let after = letters.as_str();
-            if let Some(value) = after.strip_prefix('=') {
-                return self.set(flag, value.to_owned());
-            }
-            if flag.kind == Kind::Bool {
-                self.set(flag, "true".to_owned())?;
-                continue;
-            }
-            if !after.is_empty() {
-                return self.set(flag, after.to_owned());
-            }
-            let value = rest
-                .next()
-                .ok_or_else(|| format!("flag needs an argument: {} in -{arg}", go::quote_char(letter)))?;
+            let value = match after.strip_prefix('=') {
+                Some(value) => value.as_bytes(),
+                None if flag.kind == Kind::Bool => {
+                    self.set(flag, "true".to_owned())?;
+                    continue;
+                }
+                None if !after.is_empty() => after.as_bytes(),
+                None => rest
+                    .next()
+                    .ok_or_else(|| format!("flag needs an argument: {} in -{arg}", go::quote_char(letter)))?,
+            };
+            self.typed.push((flag.name, value.to_vec()));
             return self.set(flag, text(value));
         }
         Ok(())

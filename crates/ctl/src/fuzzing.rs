@@ -24,12 +24,15 @@ pub fn go(bytes: &[u8]) {
     }
 }
 
-/// Looks for a deletion timestamp, and shows the value as a tree, whose size is bounded and which a terminal shows as text.
+/// Reads the bytes as a key and as an object. The tree's size is bounded, and a terminal shows the tree as text.
 pub fn kubernetes(bytes: &[u8]) {
-    std::hint::black_box(kubernetes::is_terminating(bytes));
+    std::hint::black_box((kubernetes::Object::read(bytes), kubernetes::encryption(bytes)));
+    if let Some(key) = kubernetes::Root::guess(bytes).parse(bytes) {
+        assert!(bytes.starts_with(key.resource_prefix.as_bytes()) && bytes.ends_with(key.name.as_bytes()));
+    }
     let Some(tree) = kubernetes::tree(bytes) else { return };
     assert!(!tree.contains(|c: char| c.is_control() && !matches!(c, '\n' | '\t')));
-    assert!(tree.len() <= bytes.len() * (2 * kubernetes::DEPTH_MAX + 16));
+    assert!(tree.len() <= bytes.len() * (2 * kubernetes::DEPTH_MAX + 64));
 }
 
 #[cfg(test)]

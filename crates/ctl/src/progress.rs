@@ -89,6 +89,15 @@ impl Progress {
         }
     }
 
+    /// Runs `print`, whose lines appear above the progress. The next [`show`](Self::show) draws the progress again.
+    pub fn print_above(&mut self, print: impl FnOnce()) {
+        self.hide();
+        print();
+        if self.visible {
+            self.due = Some(Instant::now());
+        }
+    }
+
     /// Shows the final state and ends the line.
     pub fn end(mut self, part: Option<f64>, words: &str) {
         if self.visible {

@@ -74,7 +74,7 @@ pub use self::member_record::MemberRecord;
 pub use self::provenance::Provenance;
 pub use self::restore::{DEFAULT_REVISION_BUMP, RestoreOptions, Restored, restore};
 pub use self::stopped::{LogOptions, StoppedMember};
-pub use self::verify::verify_snapshot;
+pub use self::verify::{check_hash as check_snapshot_hash, verify_snapshot};
 
 /// Opens a state to replay a log onto it. The cluster has accepted the entries already, so there is no quota.
 fn open_for_replay(backend: Arc<dyn Backend>, identity: Identity) -> Result<StateMachine> {

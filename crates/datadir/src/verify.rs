@@ -61,7 +61,10 @@ pub(crate) fn open_with_hash(path: &Path) -> Result<(File, u64)> {
 }
 
 /// Compares the hash at the end of the file with the hash of its contents.
-pub(crate) fn check_hash(path: &Path) -> Result<()> {
+///
+/// # Errors
+/// The file has no hash or another one. The error names the cause.
+pub fn check_hash(path: &Path) -> Result<()> {
     let (file, len) = open_with_hash(path)?;
     snapshot::check_hash(file, len).map_err(|error| match error {
         snapshot::Error::File(boltdb::Error::Io(error)) => {

@@ -14,10 +14,8 @@ pub(super) static COMMAND: Command =
 
 static LIST: Command = Command::new("list", "", "Lists all alarms", run!(list));
 
-static DISARM: Command = Command::new("disarm", "", "Disarms all alarms", run!(disarm)).flags(&[Flag::bool(
-    "force",
-    "also lift a fence; first stop the cluster that has taken over, permanently",
-)]);
+static DISARM: Command = Command::new("disarm", "", "Disarms all alarms", run!(disarm))
+    .flags(&[Flag::bool("force", "also lift a fence; first stop the promoted cluster, permanently")]);
 
 async fn list(invocation: Invocation) -> Result {
     no_arguments(&invocation, "list")?;

@@ -1,13 +1,13 @@
 //! `backup`: continuous backup to a directory or an object store. The crate `backup` does the work.
 
 mod command_line;
+mod export;
 mod flags;
 mod keys;
 mod list;
-mod meanwhile;
 mod metrics;
-mod prefixes;
-mod restore;
+mod point;
+mod restore_keys;
 mod run;
 
 use std::path::PathBuf;
@@ -29,10 +29,10 @@ pub(super) static COMMAND: Command = Command::new(
     "<subcommand>",
     "Manages continuous backups and point-in-time restores (PITR)",
     Action::Parent(&[
-        &restore::EXPORT,
+        &export::EXPORT,
         &list::LIST,
         &keys::NEW_KEY,
-        &restore::KEYS,
+        &restore_keys::COMMAND,
         &run::RUN,
         &list::VERIFY,
     ]),
@@ -84,19 +84,24 @@ fn temp_dir(parsed: &Parsed, default: PathBuf) -> PathBuf {
     parsed.get("temp-dir").map_or(default, PathBuf::from)
 }
 
-/// Opens the backup to read it, with a temporary directory of its own. That directory has plain data, and is deleted
-/// even if a signal ends the command while a thread still works there.
-fn open(parsed: &Parsed, default_temp_dir: PathBuf) -> Result<(ScratchDir, Backup)> {
-    let keys = keys(parsed)?;
-    let store = Store::open(location(parsed)?)?;
+/// A temporary directory of this command. It has plain data, and is deleted even if a signal ends the command while a
+/// thread still works there.
+fn scratch_dir(parsed: &Parsed, default_temp_dir: PathBuf) -> Result<ScratchDir> {
     let parent = temp_dir(parsed, default_temp_dir);
-    let directory = ScratchDir::create(&parent).map_err(|error| {
+    ScratchDir::create(&parent).map_err(|error| {
         Failure::error(format!(
             "cannot create a temporary directory in {}: {}",
             parent.display(),
             error.kind()
         ))
-    })?;
+    })
+}
+
+/// Opens the backup to read it, with a [`scratch_dir`].
+fn open(parsed: &Parsed, default_temp_dir: PathBuf) -> Result<(ScratchDir, Backup)> {
+    let keys = keys(parsed)?;
+    let store = Store::open(location(parsed)?)?;
+    let directory = scratch_dir(parsed, default_temp_dir)?;
     let backup = Backup::new(store, keys, directory.path().to_owned());
     Ok((directory, backup))
 }

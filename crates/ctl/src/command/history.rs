@@ -13,7 +13,6 @@ use super::{Command, Invocation, Session};
 use crate::failure::{Failure, Result};
 use crate::flags::Flag;
 use crate::go::{printable_lines, quote};
-use crate::kubernetes;
 use crate::output::{err_line, out};
 use crate::printer::{Answer, Format, Printer};
 
@@ -112,7 +111,7 @@ fn print(session: &Session, history: &History, diff: bool) -> Result {
             }
             (_, Some(now)) => {
                 let lines =
-                    kubernetes::tree(&now.value).unwrap_or_else(|| printable_lines(&now.value) + "\n");
+                    diff::kubernetes_text(&now.value).unwrap_or_else(|| printable_lines(&now.value) + "\n");
                 text.extend(lines.bytes());
             }
             (_, None) => {}

@@ -50,16 +50,16 @@ static PROMOTE: Command =
     Command::new("promote", "[options]", "Promotes a standby: fails over from its source", run!(promote))
         .long(
             "Compares the data, fences the source with the alarm CORRUPT, waits for its last\n\
-         revision, and takes over the writes. If that fails, the source accepts writes\n\
+         revision, and accepts the writes. If that fails, the source accepts writes\n\
          again. If the old source is an etcd, stop it right after the promotion. This cluster\n\
          keeps the old source fenced until `standby forget`.",
         )
         .flags(&[
             Flag::bool(
                 "force",
-                "take over even if the source cannot be fenced; the writes that the standby lacks are lost",
+                "promote even if the source cannot be fenced; the writes that the standby lacks are lost",
             ),
-            Flag::bool("ignore-watchers", "take over although other clients watch the source"),
+            Flag::bool("ignore-watchers", "promote although other clients watch the source"),
         ]);
 
 static FENCE: Command = Command::new("fence", "", "Makes this cluster reject writes", run!(fence)).long(

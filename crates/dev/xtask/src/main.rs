@@ -1,11 +1,12 @@
 //! Development tasks: `cargo xtask codegen [--check]`, `cargo xtask tidy`, `cargo xtask record-peers CHECKOUT`,
-//! `cargo xtask dist PROGRAM OUT` and `cargo xtask hosts OLD_CHECKOUT NEW_CHECKOUT`.
+//! `cargo xtask kubernetes-fields`, `cargo xtask dist PROGRAM OUT` and `cargo xtask hosts OLD_CHECKOUT NEW_CHECKOUT`.
 
 #![expect(clippy::print_stderr, reason = "a task reports errors to the terminal")]
 
 mod codegen;
 mod dist;
 mod hosts;
+mod kubernetes_fields;
 mod layers;
 mod links;
 mod peer_protocol;
@@ -22,6 +23,7 @@ fn main() -> ExitCode {
     let outcome = match args.as_slice() {
         ["codegen"] => codegen::run(&root, false),
         ["codegen", "--check"] => codegen::run(&root, true),
+        ["kubernetes-fields"] => kubernetes_fields::run(&root).map_err(|error| error.to_string()),
         ["tidy"] => tidy::run(),
         ["record-peers", checkout] => peer_protocol::record(&root, Path::new(checkout)),
         ["dist", program, out] => dist::run(&root, Path::new(program), Path::new(out)),
@@ -29,7 +31,7 @@ fn main() -> ExitCode {
         ["hosts-sandbox", only, keep] => hosts::run_in_sandbox(only, !keep.is_empty()),
         ["hosts-init", root] => hosts::init(root),
         _ => Err("usage: cargo xtask codegen [--check] | tidy | record-peers CHECKOUT | dist PROGRAM OUT \
-                  | hosts OLD_CHECKOUT NEW_CHECKOUT"
+                  | kubernetes-fields | hosts OLD_CHECKOUT NEW_CHECKOUT"
             .to_owned()),
     };
     match outcome {

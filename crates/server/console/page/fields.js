@@ -53,3 +53,13 @@ export function first(fields, number) {
     const found = fields?.find((field) => field.number === number && typeof field.value !== "bigint");
     return /** @type {Uint8Array | undefined} */ (found?.value);
 }
+
+/**
+ * The integer in a field; 0 if the field is missing.
+ * @param {Field[]} fields
+ * @param {number} number
+ */
+export function integer(fields, number) {
+    const found = fields.find((field) => field.number === number && typeof field.value === "bigint");
+    return /** @type {bigint} */ (found?.value ?? 0n);
+}

@@ -1,17 +1,19 @@
 // An object that Kubernetes has stored as protobuf, as a tree of fields with one field in each line.
 //
-// The value is a mark and a runtime.Unknown, which has the type and the encoded object. The metadata, and the data
-// of ConfigMaps and Secrets, are shown by name. Other fields are shown by number, and their content decides whether
-// they are text, a message or bytes. `etcd-rs-ctl history` writes the same tree.
+// The value is a mark and a runtime.Unknown, which has the type and the encoded object. A field that the table lacks is
+// shown by its number, and its content decides whether it is text, a message or bytes. `etcd-rs-ctl history` writes the
+// same tree.
 
-import { escaped as escapedBytes, hex, startsWith, toText } from "./bytes.js";
-import { fields, first } from "./fields.js";
+import { escaped as escapedBytes, fromText, hex, startsWith, toText } from "./bytes.js";
+import { fields, first, integer } from "./fields.js";
+import { MESSAGES } from "./kubernetes-fields.js";
 
 /** @typedef {import("./fields.js").Field} Field */
-/** The names of the known fields of a message, and what they contain if it is not text or a number.
- * @typedef {{[number: number]: [string, ("time" | "map" | Schema)?]}} Schema */
 
 const MARK = new Uint8Array([0x6b, 0x38, 0x73, 0]);
+/** An encrypted value begins with this mark, and then has `PROVIDER:VERSION:KEY_NAME:`. */
+const ENCRYPTED = fromText("k8s:enc:");
+const TIMES = ["meta.v1.Time", "meta.v1.MicroTime"];
 const NONE = new Uint8Array();
 /** Messages at this depth are shown as bytes, which bounds the stack and the indentation. */
 const DEPTH_MAX = 20;
@@ -22,53 +24,16 @@ const HIDDEN = /(?![ \t])[\p{C}\p{Z}]/gu;
 /** @type {Record<string, string>} */
 const ESCAPES = { "\r": "\\r", "\t": "\\t", '"': '\\"', "\\": "\\\\" };
 
-/** @type {Schema} */
-const OWNER = {
-    1: ["kind"],
-    3: ["name"],
-    4: ["uid"],
-    5: ["apiVersion"],
-    6: ["controller"],
-    7: ["blockOwnerDeletion"],
-};
-/** @type {Schema} */
-const MANAGER = {
-    1: ["manager"],
-    2: ["operation"],
-    3: ["apiVersion"],
-    4: ["time", "time"],
-    6: ["fieldsType"],
-    7: ["fieldsV1", { 1: ["raw"] }],
-    8: ["subresource"],
-};
-/** @type {Schema} */
-const METADATA = {
-    1: ["name"],
-    2: ["generateName"],
-    3: ["namespace"],
-    4: ["selfLink"],
-    5: ["uid"],
-    6: ["resourceVersion"],
-    7: ["generation"],
-    8: ["creationTimestamp", "time"],
-    9: ["deletionTimestamp", "time"],
-    10: ["deletionGracePeriodSeconds"],
-    11: ["labels", "map"],
-    12: ["annotations", "map"],
-    13: ["ownerReferences", OWNER],
-    14: ["finalizers"],
-    15: ["clusterName"],
-    17: ["managedFields", MANAGER],
-};
-/** @type {Schema} */
-const TYPE = { 1: ["apiVersion"], 2: ["kind"] };
-/** @type {Schema} */
-const OBJECT = { 1: ["metadata", METADATA] };
-/** @type {Map<string, Schema>} */
-const KINDS = new Map([
-    ["v1 ConfigMap", /** @type {Schema} */ ({ ...OBJECT, 2: ["data", "map"], 3: ["binaryData", "map"] })],
-    ["v1 Secret", { ...OBJECT, 2: ["data", "map"], 3: ["type"] }],
-]);
+/**
+ * The provider and the name of the key of an encrypted value. Returns null for other values.
+ * @param {Uint8Array} value
+ */
+export function encryption(value) {
+    let colons = 0;
+    const rest = startsWith(value, ENCRYPTED) ? value.subarray(ENCRYPTED.length) : NONE;
+    const end = rest.findIndex((byte) => byte === 0x3a && ++colons === 3);
+    return end < 0 ? null : escapedBytes(rest.subarray(0, end));
+}
 
 /**
  * Returns null if the value is not such an object.
@@ -91,11 +56,21 @@ export function kubernetes(value) {
         size: first(envelope, 2)?.length ?? 0,
         tree() {
             const tree = new FieldTree();
-            tree.message(0, type, TYPE);
-            tree.message(0, object, KINDS.get(`${version} ${kind}`) ?? OBJECT);
+            tree.message(0, type, "runtime.TypeMeta");
+            tree.message(0, object, typeOfKind(version, kind));
             return tree.lines.join("\n");
         },
     };
+}
+
+/**
+ * Of other kinds than the stable ones, only the metadata is known.
+ * @param {string} version @param {string} kind
+ */
+function typeOfKind(version, kind) {
+    // The table has `rbac.v1` for `rbac.authorization.k8s.io/v1`.
+    const group = version.includes("/") ? version.replace(/((\.[^/]*)?\.k8s\.io)?\//, ".") : `core.${version}`;
+    return `${group}.${kind}` in MESSAGES ? `${group}.${kind}` : "meta.v1.PartialObjectMetadata";
 }
 
 class FieldTree {
@@ -107,71 +82,64 @@ class FieldTree {
         this.lines.push("  ".repeat(depth) + text);
     }
 
-    /** @param {number} depth @param {Field[]} fields @param {Schema} schema */
-    message(depth, fields, schema) {
+    /** @param {number} depth @param {Field[]} fields @param {string} messageType */
+    message(depth, fields, messageType) {
         fields.forEach(({ number, value }, at) => {
-            const [name, shape] = schema[number] ?? [String(number)];
+            const known = MESSAGES[messageType]?.[number];
+            const [name, type = "", label] = known ?? [String(number)];
             if (typeof value === "bigint") {
-                this.line(depth, `${name}: ${value}`);
-            } else if (!schema[number]) {
-                // Many short texts are valid messages, too. A newline is the tag of a message's first field.
-                if (value[0] !== 0x0a && plainText(value) !== null) {
-                    this.leaf(depth, name, value);
-                } else {
-                    this.nested(depth, name, value, {});
-                }
-            } else if (shape === "map") {
+                this.line(depth, `${name}: ${type === "bool" ? value !== 0n : value}`);
+            } else if (label === "map") {
                 if (fields[at - 1]?.number !== number) {
                     this.line(depth, `${name}:`);
                 }
-                this.entry(depth + 1, value);
-            } else if (value.length === 0) {
-                // Kubernetes also writes the fields that are not set.
-            } else if (shape === "time") {
-                this.time(depth, name, value);
-            } else if (shape) {
-                this.nested(depth, name, value, shape);
+                this.entry(depth + 1, value, type);
+            } else if (!known && (value[0] === 0x0a || plainText(value) === null)) {
+                // Many short texts are valid messages, too. A newline is the tag of a message's first field.
+                this.nested(depth, name, value, "");
+            } else if (value.length === 0 && known && !label && (!type || TIMES.includes(type))) {
+                // Kubernetes also writes the texts and times that are not set.
             } else {
-                this.leaf(depth, name, value);
+                this.value(depth, name, value, type);
             }
         });
     }
 
-    /**
-     * Writes a message, or a leaf if the bytes are no message.
-     * @param {number} depth @param {string} name @param {Uint8Array} bytes @param {Schema} schema
-     */
-    nested(depth, name, bytes, schema) {
-        const inner = depth < DEPTH_MAX ? fields(bytes) : null;
-        if (inner) {
-            this.line(depth, `${name}:`);
-            this.message(depth + 1, inner, schema);
+    /** @param {number} depth @param {string} name @param {Uint8Array} bytes @param {string} type */
+    value(depth, name, bytes, type) {
+        const inner = type ? fields(bytes) : null;
+        const text = inner && oneLine(inner, type);
+        if (text) {
+            this.line(depth, `${name}: ${text}`);
+        } else if (type) {
+            this.nested(depth, name, bytes, type);
         } else {
             this.leaf(depth, name, bytes);
         }
     }
 
-    /** @param {number} depth @param {Uint8Array} bytes */
-    entry(depth, bytes) {
-        const entry = fields(bytes);
-        const key = first(entry, 1);
-        this.leaf(depth, key ? escapedBytes(key) : "?", key ? (first(entry, 2) ?? NONE) : bytes);
+    /**
+     * Writes a message, or a leaf if the bytes are no message.
+     * @param {number} depth @param {string} name @param {Uint8Array} bytes @param {string} type
+     */
+    nested(depth, name, bytes, type) {
+        const inner = depth < DEPTH_MAX ? fields(bytes) : null;
+        if (inner) {
+            this.line(depth, `${name}:`);
+            this.message(depth + 1, inner, type);
+        } else {
+            this.leaf(depth, name, bytes);
+        }
     }
 
-    /**
-     * Writes a meta.v1.Time, which has whole seconds.
-     * @param {number} depth @param {string} name @param {Uint8Array} bytes
-     */
-    time(depth, name, bytes) {
-        const [seconds, ...rest] = fields(bytes) ?? [];
-        const isWhole = seconds?.number === 1 && rest.every(({ value }) => value === 0n);
-        const date = new Date(
-            isWhole && typeof seconds.value === "bigint" ? Number(seconds.value) * 1000 : NaN,
-        );
-        if (Number.isNaN(date.getTime())) {
-            this.nested(depth, name, bytes, {});
+    /** @param {number} depth @param {Uint8Array} bytes @param {string} type */
+    entry(depth, bytes, type) {
+        const entry = fields(bytes);
+        const key = first(entry, 1);
+        if (key) {
+            this.value(depth, escapedBytes(key), first(entry, 2) ?? NONE, type);
         } else {
-            this.line(depth, `${name}: ${date.toISOString().replace(".000", "")}`);
+            this.leaf(depth, "?", bytes);
         }
     }
 
@@ -193,9 +161,36 @@ class FieldTree {
                 this.line(depth + 1, line.replace(HIDDEN, escaped));
             }
         } else {
-            this.line(depth, `${name}: "${text.replace(/["\\\t]/g, escaped).replace(HIDDEN, escaped)}"`);
+            this.line(depth, `${name}: ${quoted(text)}`);
         }
     }
+}
+
+/**
+ * The short form of a message that a manifest has in one line.
+ * @param {Field[]} fields @param {string} type
+ */
+function oneLine(fields, type) {
+    if (fields.length === 0) {
+        // An empty selector differs from a missing one: it selects everything.
+        return "{}";
+    } else if (TIMES.includes(type)) {
+        const date = new Date(Number(integer(fields, 1)) * 1000);
+        const nanos = integer(fields, 2);
+        const fraction = `.${String(nanos).padStart(9, "0")}`.replace(/\.?0*$/, "");
+        const isValid = !Number.isNaN(date.getTime()) && nanos >= 0n && nanos < 1_000_000_000n;
+        return isValid ? date.toISOString().replace(".000", fraction) : null;
+    } else if (type === "intstr.IntOrString" && integer(fields, 1) === 0n) {
+        return String(integer(fields, 2));
+    }
+    const bytes = first(fields, { "resource.Quantity": 1, "intstr.IntOrString": 3 }[type] ?? 0);
+    const text = bytes ? plainText(bytes) : null;
+    return text === null ? null : quoted(text);
+}
+
+/** @param {string} text */
+function quoted(text) {
+    return `"${text.replace(/["\\\t]/g, escaped).replace(HIDDEN, escaped)}"`;
 }
 
 /**

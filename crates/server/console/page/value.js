@@ -4,7 +4,7 @@ import { equal, hex, shownLine, toPlainText, toText } from "./bytes.js";
 import { diff } from "./diff.js";
 import { h } from "./dom.js";
 import { indented } from "./json.js";
-import { kubernetes } from "./kubernetes.js";
+import { encryption, kubernetes } from "./kubernetes.js";
 import { size } from "./units.js";
 
 /** How many characters are shown at first. A browser needs long to lay out a megabyte. */
@@ -77,9 +77,11 @@ export function showValue(value) {
         ),
     );
     const object = kubernetes(value);
+    const key = encryption(value);
     return h(
         "div",
         {},
+        key !== null && h("p", "object", "Kubernetes has encrypted this value with ", h("bdi", {}, key), "."),
         object &&
             h(
                 "p",

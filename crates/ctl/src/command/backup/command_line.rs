@@ -23,7 +23,7 @@ pub(super) fn repeated(mut words: impl Iterator<Item = Vec<u8>>, flags: &str) ->
             || word.get(name.len() + 1..).map(<[u8]>::to_vec).or_else(|| words.next()).unwrap_or_default();
         match name {
             "--yes" => {}
-            "--prefix" => line.push(format!("--prefix={}", shell_word(&value()))),
+            "--prefix" | "--exact-key" => line.push(format!("{name}={}", shell_word(&value()))),
             "--user" => line.extend(
                 value().split(|byte| *byte == b':').next().map(|user| format!("--user={}", shell_word(user))),
             ),

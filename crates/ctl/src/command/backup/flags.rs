@@ -43,11 +43,17 @@ pub(super) static EXPORT: [Flag; 6] = [
     TO_TIME,
 ];
 
-pub(super) static RESTORE_KEYS: [Flag; 10] = [
+pub(super) static RESTORE_KEYS: [Flag; 14] = [
     CHAIN,
-    Flag::bool("delete-newer", "also delete the keys with the prefix that did not exist then"),
+    Flag::bool("delete-newer", "also delete the selected keys that did not exist then"),
+    Flag::bool("diff", "also show how the values change, including those of Secrets"),
+    Flag::string("etcd-prefix", "/registry", "the --etcd-prefix of the Kubernetes API server"),
+    // `--key` is the global flag for the client's TLS key.
+    Flag::string("exact-key", "", "restore this key; may be repeated"),
     KEY_FILE,
-    Flag::string("prefix", "", "restore the keys with this prefix; required, and may be repeated"),
+    Flag::string("namespace", "", "restore this Kubernetes namespace and its objects; may be repeated")
+        .short('n'),
+    Flag::string("prefix", "", "restore the keys with this prefix; may be repeated"),
     SKIP_HASH_CHECK,
     TEMP_DIR,
     TO_REVISION,

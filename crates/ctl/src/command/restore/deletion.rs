@@ -8,6 +8,7 @@ use client::{Client, Error, FilterType, Pages};
 
 use crate::command::Session;
 use crate::command::history::{Replay, since_compaction};
+use crate::command::key_range::KeyRange;
 use crate::failure::{Failure, Result};
 use crate::go::quote;
 use crate::output::err_line;
@@ -47,7 +48,8 @@ impl Deletion {
     ) -> Result {
         self.others.retain(|key, _| !self.keys.contains_key(key));
         if !self.others.is_empty() {
-            each_key(session, client, prefix, 0, |key| _ = self.others.remove(key)).await?;
+            each_key(session, client, &KeyRange::prefix(prefix), 0, |key| _ = self.others.remove(key))
+                .await?;
         }
         Ok(())
     }
@@ -91,10 +93,11 @@ pub(super) async fn find(
 /// The latest deletion. If that deleted a single key, the user may mean an earlier deletion of several keys. A
 /// wrong guess would bring back keys that were deleted on purpose, so the user has to choose.
 async fn latest(session: &Session, client: &Client, prefix: &[u8]) -> Result<Deletion> {
-    let until = current_revision(session, client, prefix, 0).await?;
+    let range = &KeyRange::prefix(prefix);
+    let until = current_revision(session, client, range, 0).await?;
     let read = async |compacted| {
         let mut candidates = Candidates::default();
-        scan(session, client, prefix, compacted + 1, until, |at, key| candidates.add(at, key)).await?;
+        scan(session, client, range, compacted + 1, until, |at, key| candidates.add(at, key)).await?;
         Ok((compacted, candidates))
     };
     let (compacted, Candidates { latest, earlier }) = since_compaction(read).await?;
@@ -126,7 +129,8 @@ async fn within(
 ) -> Result<Deletion> {
     let revision = *revisions.start();
     let explained = |error| failure(error, revision);
-    let until = current_revision(session, client, prefix, revision - 1).await.map_err(explained)?;
+    let range = &KeyRange::prefix(prefix);
+    let until = current_revision(session, client, range, revision - 1).await.map_err(explained)?;
     let read = async |compacted| {
         let mut deletion = Deletion { revision, ..Default::default() };
         let add = |at, key| {
@@ -138,7 +142,7 @@ async fn within(
                 deletion.others.insert(key, at);
             }
         };
-        scan(session, client, prefix, compacted + 1, until, add).await?;
+        scan(session, client, range, compacted + 1, until, add).await?;
         Ok((compacted < revision).then_some(deletion))
     };
     let deletion = since_compaction(read).await?.ok_or_else(|| compacted(revision))?;
@@ -164,15 +168,15 @@ fn compacted(revision: i64) -> Failure {
     Failure::error(format!("the values before revision {revision} are compacted"))
 }
 
-/// Calls `each` with the keys that have the prefix at a revision; 0 stands for the current one.
+/// Calls `each` with the keys of a range at a revision; 0 stands for the current one.
 pub(in crate::command) async fn each_key(
     session: &Session,
     client: &Client,
-    prefix: &[u8],
+    range: &KeyRange,
     revision: i64,
     mut each: impl FnMut(&[u8]),
 ) -> client::Result<()> {
-    let keys = client.get(prefix.to_vec()).prefix().keys_only().revision(revision);
+    let keys = client.get(range.start.clone()).range_end(range.end.clone()).keys_only().revision(revision);
     let mut pages = keys.pages(PAGE_KEYS).byte_budget(Pages::BYTE_BUDGET);
     let mut started = Instant::now();
     while let Some(page) = session.next_page(&mut pages).await? {
@@ -184,14 +188,14 @@ pub(in crate::command) async fn each_key(
     Ok(())
 }
 
-/// The current revision of the store. The request fails if the user cannot read the prefix at `revision`.
+/// The current revision of the store. The request fails if the user cannot read the range at `revision`.
 pub(in crate::command) async fn current_revision(
     session: &Session,
     client: &Client,
-    prefix: &[u8],
+    range: &KeyRange,
     revision: i64,
 ) -> client::Result<i64> {
-    let count = client.get(prefix.to_vec()).prefix().count_only().revision(revision);
+    let count = client.get(range.start.clone()).range_end(range.end.clone()).count_only().revision(revision);
     Ok(session.within(count).await?.header.unwrap_or_default().revision)
 }
 
@@ -199,7 +203,7 @@ pub(in crate::command) async fn current_revision(
 pub(in crate::command) async fn scan(
     session: &Session,
     client: &Client,
-    prefix: &[u8],
+    range: &KeyRange,
     from: i64,
     until: i64,
     mut each: impl FnMut(i64, Vec<u8>),
@@ -207,13 +211,17 @@ pub(in crate::command) async fn scan(
     if from > until {
         return Ok(());
     }
-    let watch = client.watch(prefix.to_vec()).prefix().start_revision(from).filter(FilterType::Noput);
+    let watch = client
+        .watch(range.start.clone())
+        .range_end(range.end.clone())
+        .start_revision(from)
+        .filter(FilterType::Noput);
     let mut replay = Replay::open(session, watch.fragment()).await?;
     loop {
         let response = match replay.next(true).await {
             // A server is silent while it passes over a long history of puts. That is no error while it responds.
             Err(Error::DeadlineExceeded) => {
-                current_revision(session, client, prefix, 0).await?;
+                current_revision(session, client, range, 0).await?;
                 err_line("The server is still reading the history.");
                 continue;
             }

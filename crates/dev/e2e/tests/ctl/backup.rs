@@ -5,9 +5,11 @@ mod clouds;
 mod commands;
 mod faults;
 mod freshness;
+mod kubernetes;
 mod model;
 mod policy;
 mod restores;
+mod snapshot_files;
 mod stores;
 
 use std::path::PathBuf;
@@ -103,6 +105,11 @@ impl Backup {
             (range["from"]["chain"].as_str().unwrap().to_owned(), from, to)
         };
         self.json("list @")["ranges"].as_array().unwrap().iter().map(range).collect()
+    }
+
+    /// Saves the cluster to the file `saved.db`.
+    fn save_snapshot(&self) {
+        self.shell.says(&["snapshot", "save", self.path("saved.db").to_str().unwrap()]);
     }
 
     /// Waits until the last range has the member's revision.

@@ -23,7 +23,7 @@ metadata:
   ownerReferences:
     kind: "Release"
     name: "shop"
-    controller: 1
+    controller: true
   finalizers: "example.com/keep"
   managedFields:
     manager: "kubectl"
@@ -31,7 +31,7 @@ metadata:
     time: 2023-11-14T22:13:20Z
     fieldsType: "FieldsV1"
     fieldsV1:
-      raw: "{\"f:data\":{}}"
+      Raw: "{\"f:data\":{}}"
 data:
   app.conf: |
     level = info

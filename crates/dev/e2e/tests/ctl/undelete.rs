@@ -20,7 +20,7 @@ fn fails(said: &Said, error: &str) {
 /// A custom resource, as Kubernetes stores it.
 fn object(spec: &str, is_terminating: bool) -> String {
     let timestamp = is_terminating.then_some("2027-01-01T00:00:00Z");
-    json!({"kind": "Job", "metadata": {"deletionTimestamp": timestamp}, "spec": spec}).to_string()
+    json!({"apiVersion": "batch/v1", "kind": "Job", "metadata": {"deletionTimestamp": timestamp}, "spec": spec}).to_string()
 }
 
 each_target! {

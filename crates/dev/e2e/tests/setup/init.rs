@@ -9,6 +9,11 @@ use etcd_rs_e2e as e2e;
 
 /// Runs a script of this folder in an empty directory, and in namespaces of its own.
 fn run_script(name: &str) {
+    run_script_with(name, &[]);
+}
+
+/// Like [`run_script`], with further variables.
+pub(crate) fn run_script_with(name: &str, variables: &[(&str, &Path)]) {
     e2e::privilege::require_namespaces();
     let directory = TempDir::with_prefix("etcd-e2e-").unwrap();
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../..");
@@ -21,6 +26,7 @@ fn run_script(name: &str) {
         .env("PATH", format!("{ours}:{}", std::env::var("PATH").unwrap()))
         .env("REAL", e2e::real_etcd())
         .env("ROOT", root)
+        .envs(variables.iter().copied())
         .output()
         .unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));

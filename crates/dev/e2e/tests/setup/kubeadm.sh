@@ -51,6 +51,10 @@ kubectl() {
             ;;
     esac
 }
+put_namespace() {
+    etcd-rs-ctl put /registry/namespaces/shop '{"apiVersion": "v1", "kind": "Namespace", "metadata": {}}' &&
+        etcd-rs-ctl put /registry/secrets/shop/token '{"apiVersion": "v1", "kind": "Secret", "metadata": {}}'
+}
 is_saved() {
     etcd-rs-ctl backup list backups | grep " to $(etcd-rs-ctl get a -w fields | sed -n 's/^"Revision" : //p')  "
 }

@@ -10,6 +10,7 @@ mod from_source;
 mod helm;
 mod init;
 mod mistakes;
+mod namespace;
 mod no_flags;
 mod old_processors;
 mod packages;

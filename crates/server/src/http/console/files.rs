@@ -51,6 +51,7 @@ const FILES: &[(&str, &str)] = files! {
     "json.js"
     "key.js"
     "keys.js"
+    "kubernetes-fields.js"
     "kubernetes.js"
     "leases.js"
     "login.js"

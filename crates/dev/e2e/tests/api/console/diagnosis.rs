@@ -203,7 +203,10 @@ fn kubernetes_objects_are_shown_as_by_the_command_line() {
         }
         put("apiserver_deployment", seed("apiserver_deployment_updated")).await;
         page.click("9\nchanged\n988 B").await;
-        page.sees("2: \"nginx:1.27\"\n+\n        2: \"nginx:1.28\"").await;
+        page.sees("image: \"nginx:1.27\"\n+\n        image: \"nginx:1.28\"").await;
+        put("encrypted", b"k8s:enc:aescbc:v1:key1:\xff".to_vec()).await;
+        page.navigate("#keys?key=encrypted").await;
+        page.sees("Kubernetes has encrypted this value with aescbc:v1:key1.").await;
 
         page.navigate("#keys?key=config_map").await;
         let mut changed = seed("config_map");
@@ -211,7 +214,7 @@ fn kubernetes_objects_are_shown_as_by_the_command_line() {
         changed[at..at + 4].copy_from_slice(b"warn");
         let length = changed.len();
         put("config_map", changed).await;
-        page.click(&format!("10\nchanged\n{length} B")).await;
+        page.click(&format!("11\nchanged\n{length} B")).await;
         page.sees("-\n    level = info\n+\n    level = warn").await;
         page.has_no_errors().await;
     });

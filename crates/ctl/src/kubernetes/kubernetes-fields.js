@@ -1,0 +1,1 @@
+../../../server/console/page/kubernetes-fields.js

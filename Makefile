@@ -148,7 +148,7 @@ SIM = $(if $(BUG),$(PLANTED) --bug $(BUG),$(CARGO) run --locked --profile sim --
 sim: prepare ## Simulate clusters with faults: SEEDS=1000 FROM=1; SEED=7 prints one trace; BUG=NAME plants a bug.
 	$(SIM) $(if $(SEED),--seed $(SEED),--seeds $(or $(SEEDS),1000) --from $(or $(FROM),1))
 
-sim-standby: prepare ## Simulate standbys that take over from each other under faults: SEEDS=100.
+sim-standby: prepare ## Simulate promotions of standbys under faults: SEEDS=100.
 	$(SIM) --seeds $(or $(SEEDS),100) --from 1000000001
 
 sim-long: prepare ## Simulate disk hangs, pauses and partitions that last for hours: SEEDS=10.

@@ -110,8 +110,9 @@ fn print(session: &Session, history: &History, diff: bool) -> Result {
                 text.extend(printer.print(&Answer::Get(&range))?);
             }
             (_, Some(now)) => {
+                let plain = || if diff { diff::indented(&now.value) } else { now.value.to_vec() };
                 let lines =
-                    diff::kubernetes_text(&now.value).unwrap_or_else(|| printable_lines(&now.value) + "\n");
+                    diff::kubernetes_text(&now.value).unwrap_or_else(|| printable_lines(&plain()) + "\n");
                 text.extend(lines.bytes());
             }
             (_, None) => {}

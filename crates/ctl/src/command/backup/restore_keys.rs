@@ -45,11 +45,13 @@ pub(super) static COMMAND: Command = Command::new(
     "Reads a point of a backup, or a snapshot file. Shows what would change, and writes\n\
      only with --yes. Each key gets a new revision, and is left out if another client\n\
      changes it meanwhile or its lease has ended. If a flag selects no key, the command\n\
-     fails, and writes nothing. An interrupted command can be repeated.\n\
+     fails, and writes nothing. An interrupted command can be repeated. As in all commands,\n\
+     --key names the client's TLS key, so --exact-key selects one key.\n\
      \n\
      --namespace writes owners before their dependents, and the Namespace last. It leaves\n\
      out Events, and the Pods and EndpointSlices that have a controller. It refuses a\n\
-     Namespace that is terminating, now or at the point.\n\
+     Namespace that is terminating, now or at the point. An object that was created again\n\
+     stays, unless you pass --delete-newer.\n\
      \n\
      With any flag, a Kubernetes object is left out if it was being deleted, or if another\n\
      Service has its IP or node port. The command refuses a value whose encryption differs\n\

@@ -52,7 +52,7 @@ fn is_json(value: &[u8]) -> bool {
 
 /// Gives each member of a JSON value its own line. Other values stay as they are. A parser would change long numbers and
 /// the order of the members.
-fn indented(value: &[u8]) -> Vec<u8> {
+pub(super) fn indented(value: &[u8]) -> Vec<u8> {
     if !is_json(value) {
         return value.to_vec();
     }

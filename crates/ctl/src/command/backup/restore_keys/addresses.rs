@@ -10,7 +10,7 @@ use super::selection::Selection;
 use super::source::Source;
 use crate::failure::Result;
 use crate::go::quote;
-use crate::kubernetes::{Address, Object, is_terminating};
+use crate::kubernetes::{Address, Object};
 use crate::output::err_line;
 
 /// An address that an old Service needs, and that a live one holds.
@@ -18,18 +18,26 @@ pub(super) struct Clash {
     address: Address,
     old: Bytes,
     holder: Bytes,
+    holder_uid: String,
     holder_revision: i64,
 }
 
 impl Clash {
     /// `needed` has the key of the old Service for each address.
     pub(super) fn list(needed: &BTreeMap<Address, Bytes>, live: &KeyValue) -> Vec<Self> {
-        let object = if needed.is_empty() { None } else { Object::read(&live.value) };
+        let object = (!needed.is_empty()).then(|| Object::read(&live.value)).flatten();
+        let Object { uid, addresses, .. } = object.unwrap_or_default();
         let clash = |address| {
             let old = needed.get(&address).filter(|old| **old != live.key)?.clone();
-            Some(Self { address, old, holder: live.key.to_vec().into(), holder_revision: live.mod_revision })
+            Some(Self {
+                address,
+                old,
+                holder: live.key.to_vec().into(),
+                holder_uid: uid.clone(),
+                holder_revision: live.mod_revision,
+            })
         };
-        object.into_iter().flat_map(|object| object.addresses).filter_map(clash).collect()
+        addresses.into_iter().filter_map(clash).collect()
     }
 }
 
@@ -43,9 +51,13 @@ pub(super) fn displaced(
     let mut lasting = Vec::new();
     let mut by_moving_holder = BTreeMap::<Bytes, Vec<Clash>>::new();
     for clash in clashes {
+        let is_replacement =
+            |old: Object| !old.is_terminating && !selection.keeps(&clash.holder, &old, &clash.holder_uid);
         let moves = selection.contains(&clash.holder)
             && !meanwhile.has_changed(&clash.holder, Some(clash.holder_revision))
-            && source.get(&clash.holder)?.map_or(selection.deletes_newer, |old| !is_terminating(&old.value));
+            && source
+                .get(&clash.holder)?
+                .map_or(selection.deletes_newer, |old| Object::read(&old.value).is_none_or(is_replacement));
         match moves {
             true => by_moving_holder.entry(clash.holder.clone()).or_default().push(clash),
             false => lasting.push(clash),

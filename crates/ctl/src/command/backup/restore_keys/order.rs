@@ -3,11 +3,28 @@
 //! The garbage collector deletes an object whose owner is missing, so owners come first. The Namespace comes last. Until it
 //! exists, the API server lets no controller create an object that would take the place of a restored one.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 
 use prost::bytes::Bytes;
 
 use crate::kubernetes::{Object, ObjectKey, Owner};
+
+/// The stage of the Namespaces.
+const LAST_STAGE: u8 = 4;
+
+#[derive(Default)]
+pub(super) struct Order {
+    pub(super) waves: Vec<Wave>,
+    /// The objects that are known to own another one.
+    pub(super) owners: BTreeSet<Bytes>,
+}
+
+/// Keys that may be written at once, when all earlier waves are written.
+pub(super) struct Wave {
+    pub(super) keys: Vec<Bytes>,
+    /// Whether an earlier wave may have their owners.
+    pub(super) is_owned: bool,
+}
 
 /// An object that is to be written.
 pub(super) struct Node {
@@ -22,7 +39,7 @@ pub(super) struct Node {
 impl Node {
     pub(super) fn new(key: &Bytes, parts: ObjectKey<'_>, object: Option<Object>) -> Self {
         let stage = match parts.resource {
-            _ if parts.is_namespace() => 4,
+            _ if parts.is_namespace() => LAST_STAGE,
             _ if object.is_some() => 0,
             "replicasets" | "jobs" | "controllerrevisions" => 2,
             "pods" | "endpointslices" | "secrets" | "configmaps" => 3,
@@ -36,8 +53,7 @@ impl Node {
     }
 }
 
-/// Groups the keys. A group may be written at once, when all earlier groups are written.
-pub(super) fn waves(nodes: &[Node]) -> Vec<Vec<Bytes>> {
+pub(super) fn order(nodes: &[Node]) -> Order {
     let mut by_id = HashMap::<&str, Vec<usize>>::new();
     for (at, node) in nodes.iter().enumerate().filter(|(_, node)| !node.id.is_empty()) {
         by_id.entry(&node.id).or_default().push(at);
@@ -68,8 +84,12 @@ pub(super) fn waves(nodes: &[Node]) -> Vec<Vec<Bytes>> {
     }
     let mut ranked: Vec<_> = ranks.into_iter().zip(nodes).collect();
     ranked.sort_by_key(|(rank, _)| *rank);
-    let waves = ranked.chunk_by(|one, other| one.0 == other.0);
-    waves.map(|wave| wave.iter().map(|(_, node)| node.key.clone()).collect()).collect()
+    let waves = ranked.chunk_by(|one, other| one.0 == other.0).enumerate().map(|(number, wave)| Wave {
+        keys: wave.iter().map(|(_, node)| node.key.clone()).collect(),
+        is_owned: number > 0 && wave[0].0.0 < LAST_STAGE,
+    });
+    let owners = nodes.iter().zip(&dependents).filter(|(_, dependents)| !dependents.is_empty());
+    Order { waves: waves.collect(), owners: owners.map(|(node, _)| node.key.clone()).collect() }
 }
 
 #[cfg(test)]
@@ -92,8 +112,9 @@ mod tests {
             Node::new(&key, parts, object)
         };
         let name = |key: &Bytes| str::from_utf8(key).unwrap().rsplit('/').next().unwrap().to_owned();
-        let waves = waves(&Vec::from_iter(objects.iter().map(node)));
-        Vec::from_iter(waves.iter().map(|wave| Vec::from_iter(wave.iter().map(name)).join(" "))).join(", ")
+        let waves = super::order(&Vec::from_iter(objects.iter().map(node))).waves;
+        Vec::from_iter(waves.iter().map(|wave| Vec::from_iter(wave.keys.iter().map(name)).join(" ")))
+            .join(", ")
     }
 
     #[test]

@@ -24,6 +24,8 @@ pub(super) enum Outcome {
     Unchanged,
     /// The source does not have the key, and it stays.
     Newer,
+    /// The live object has the name of the old one, but another UID.
+    Recreated,
     /// An Event, or an object that its controller creates again.
     Transient,
     /// Without its lease, a lock would be held for ever.
@@ -36,22 +38,26 @@ pub(super) enum Outcome {
     Conflict,
     /// The value fitted into a put, but does not fit into a transaction.
     TooLarge,
+    /// The object was created, and is gone again.
+    Collected,
 }
 
 /// Each outcome with its field in JSON and its words in a line.
-const OUTCOMES: [(Outcome, &str, &str); 12] = [
+const OUTCOMES: [(Outcome, &str, &str); 14] = [
     (Outcome::Created, "created", "create"),
     (Outcome::Updated, "updated", "update"),
     (Outcome::Deleted, "deleted", "delete"),
     (Outcome::Unchanged, "unchanged", "unchanged"),
     (Outcome::Newer, "newer", "keep (did not exist then)"),
-    (Outcome::Transient, "transient", "leave out (Kubernetes makes new ones)"),
+    (Outcome::Recreated, "recreated", "keep (was created again)"),
+    (Outcome::Transient, "transient", "leave out (transient)"),
     (Outcome::LeaseEnded, "lease_ended", "leave out (its lease has ended)"),
     (Outcome::Terminating, "terminating", "leave out (Kubernetes was deleting it)"),
     (Outcome::EncryptedNamespace, "encrypted_namespace", "leave out (encrypted, so it may be terminating)"),
     (Outcome::AddressInUse, "address_in_use", "leave out (its IP or node port is in use)"),
     (Outcome::Conflict, "conflict", "leave out (changed meanwhile)"),
     (Outcome::TooLarge, "too_large", "leave out (too large for a transaction)"),
+    (Outcome::Collected, "collected", "deleted again by Kubernetes"),
 ];
 
 impl Outcome {
@@ -69,6 +75,22 @@ impl Outcome {
         !matches!(self, Self::Unchanged | Self::Transient)
     }
 
+    const fn remedy(self) -> Option<&'static str> {
+        Some(match self {
+            Self::AddressInUse => {
+                "Delete the Service that has the address, and repeat. Or create the old one anew; --diff shows it."
+            }
+            Self::Conflict => {
+                "Other clients have changed these keys. For a new preview, leave out --unchanged-since and --yes."
+            }
+            Self::Collected => {
+                "The garbage collector has deleted restored owners. Restart kube-controller-manager, and repeat the command \
+                 without --unchanged-since."
+            }
+            _ => return None,
+        })
+    }
+
     fn names(self) -> (&'static str, &'static str) {
         let (_, field, words) =
             OUTCOMES.iter().find(|(known, ..)| *known == self).expect("each outcome is listed");
@@ -81,8 +103,8 @@ pub(super) struct Change {
     pub(super) outcome: Outcome,
     /// Whether the source has the key.
     pub(super) is_old: bool,
-    /// Whether `--exact-key` names the key.
-    pub(super) is_named: bool,
+    /// Whether the command fails if Kubernetes does not keep the object: `--exact-key` names it, or it has dependents.
+    pub(super) is_essential: bool,
     /// For an object of a selected namespace: its kind, or its resource if it is encrypted.
     pub(super) kind: Option<String>,
     pub(super) diff: Option<String>,
@@ -95,7 +117,10 @@ pub(super) struct Report {
     json: Option<BTreeMap<&'static str, Vec<Value>>>,
     counts: Counts,
     kinds: BTreeMap<String, Counts>,
-    failures: u64,
+    /// The outcomes that fail the command.
+    failures: Counts,
+    /// The objects of namespaces that were created since the last [`take_created`](Self::take_created).
+    created: Vec<Bytes>,
     /// The numbers of the source's keys that are compared, and that are selected.
     compared: u64,
     selected: u64,
@@ -108,20 +133,24 @@ impl Report {
             json: is_json.then(BTreeMap::new),
             counts: Counts::new(),
             kinds: BTreeMap::new(),
-            failures: 0,
+            failures: Counts::new(),
+            created: Vec::new(),
             compared: 0,
             selected,
             progress: Progress::logged("restoring keys"),
         }
     }
 
-    pub(super) fn add(&mut self, Change { key, outcome, is_old, is_named, kind, diff }: Change) {
+    pub(super) fn add(&mut self, Change { key, outcome, is_old, is_essential, kind, diff }: Change) {
         *self.counts.entry(outcome).or_default() += 1;
         if let Some(kind) = kind {
+            self.created.extend((outcome == Outcome::Created).then(|| key.clone()));
             *self.kinds.entry(kind).or_default().entry(outcome).or_default() += 1;
         }
         let is_failure = matches!(outcome, Outcome::AddressInUse | Outcome::Conflict | Outcome::TooLarge);
-        self.failures += u64::from(is_failure || (is_named && outcome == Outcome::Terminating));
+        if is_failure || (is_essential && matches!(outcome, Outcome::Terminating | Outcome::Collected)) {
+            *self.failures.entry(outcome).or_default() += 1;
+        }
         let (field, words) = outcome.names();
         match &mut self.json {
             _ if !outcome.is_listed() => {}
@@ -140,6 +169,10 @@ impl Report {
         self.compared += u64::from(is_old);
         let part = progress::part(self.compared, self.selected);
         self.progress.show(Some(part), || format!("{} of {}", self.compared, counted(self.selected, "key")));
+    }
+
+    pub(super) fn take_created(&mut self) -> Vec<Bytes> {
+        std::mem::take(&mut self.created)
     }
 
     fn count(&self, outcome: Outcome) -> u64 {
@@ -174,15 +207,20 @@ impl Report {
         if !self.kinds.is_empty() {
             say("Only objects return. The data of deleted volumes does not.")?;
         }
+        if self.count(Outcome::Recreated) > 0 {
+            say("--delete-newer replaces the objects that were created again, and deletes all newer ones.")?;
+        }
         let verb = if is_written { "Changed" } else { "Would change" };
         let changes = counted(self.changes(), "key");
         say(format!("{verb} {changes} to {source}; {} unchanged", self.count(Outcome::Unchanged)))
     }
 
     pub(super) fn verdict(&self) -> Result {
-        match self.failures {
-            0 => Ok(()),
-            failures => Err(Failure::error(format!("could not write {}", counted(failures, "key")))),
-        }
+        let failure = match self.failures.values().sum::<u64>() {
+            0 => return Ok(()),
+            count => Failure::error(format!("could not write {}", counted(count, "key"))),
+        };
+        let hints = Vec::from_iter(self.failures.keys().filter_map(|outcome| outcome.remedy()));
+        Err(if hints.is_empty() { failure } else { failure.with_hint(hints.join("\n")) })
     }
 }

@@ -8,7 +8,7 @@ use crate::command::key_range::KeyRange;
 use crate::failure::{Failure, Result};
 use crate::flags::Parsed;
 use crate::go::quote;
-use crate::kubernetes::{ObjectKey, Root};
+use crate::kubernetes::{Object, ObjectKey, Root};
 
 #[derive(Clone, Debug)]
 pub(super) struct Selection {
@@ -27,10 +27,7 @@ impl Selection {
         let flags = ["prefix", "exact-key", "namespace"];
         let values = flags.map(|flag| parsed.all(flag));
         if values.iter().all(Vec::is_empty) {
-            let failure = Failure::bad_args("backup restore-keys needs --prefix, --exact-key or --namespace");
-            return Err(
-                failure.with_hint("As in all commands, --key names the file with the client's TLS key.")
-            );
+            return Err(Failure::bad_args("backup restore-keys needs --prefix, --exact-key or --namespace"));
         }
         // An empty prefix is mostly a variable that is not set, and would roll all keys back.
         if let Some((flag, _)) =
@@ -75,6 +72,15 @@ impl Selection {
     /// The parts of a key that `--namespace` selects.
     pub(super) fn in_namespace<'k>(&self, key: &'k [u8]) -> Option<ObjectKey<'k>> {
         self.root.parse(key).filter(|parts| parts.scope().is_some_and(|name| self.namespaces.contains(name)))
+    }
+
+    /// Whether a live object of a namespace stays, because it is another object than the old one. Replacing it would orphan its
+    /// dependents, and for a claim release its volume.
+    pub(super) fn keeps(&self, key: &[u8], old: &Object, live_uid: &str) -> bool {
+        old.uid != live_uid
+            && !self.deletes_newer
+            && !self.exact_keys.contains(key)
+            && self.in_namespace(key).is_some()
     }
 
     pub(super) fn namespace_key(&self, name: &str) -> Vec<u8> {

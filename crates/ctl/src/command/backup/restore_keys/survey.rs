@@ -8,7 +8,7 @@ use prost::bytes::Bytes;
 use super::addresses::{self, Clash};
 use super::meanwhile::Meanwhile;
 use super::namespace::is_transient;
-use super::order::{self, Node};
+use super::order::{Node, Order, order};
 use super::selection::Selection;
 use super::source::Source;
 use crate::command::Session;
@@ -28,8 +28,10 @@ const LIVE_PAGE_KEYS: u32 = 16;
 pub(super) struct Survey {
     /// The number of selected keys in the source.
     pub(super) keys: u64,
-    /// The old and the live keys of the namespaces, in the [`order`] of their writes.
-    pub(super) waves: Vec<Vec<Bytes>>,
+    /// The keys of the namespaces that need no order: the newer ones, and those that are left out.
+    pub(super) unordered: Vec<Bytes>,
+    /// The other keys of the namespaces.
+    pub(super) order: Order,
     /// The Services whose address another Service has now.
     pub(super) displaced: BTreeSet<Bytes>,
 }
@@ -48,6 +50,7 @@ struct Objects {
     /// By the prefix of their keys.
     resources: BTreeMap<String, Resource>,
     nodes: Vec<Node>,
+    left_out: Vec<Bytes>,
     /// The number of objects in the namespaces that cannot be read, by their resource.
     unreadable: BTreeMap<String, u64>,
     /// The names of the CustomResourceDefinitions that the namespaces need.
@@ -80,11 +83,11 @@ impl Survey {
         }
         survey.displaced = addresses::displaced(clashes, selection, source, meanwhile)?;
         objects.warn(session, client, &selection.root).await?;
-        let mut newer = Vec::new();
+        survey.unordered = objects.left_out;
         for key in meanwhile.existed.iter().filter(|key| selection.in_namespace(key).is_some()) {
-            newer.extend(source.get(key)?.is_none().then(|| Bytes::from(key.clone())));
+            survey.unordered.extend(source.get(key)?.is_none().then(|| Bytes::from(key.clone())));
         }
-        survey.waves = [vec![newer], order::waves(&objects.nodes)].concat();
+        survey.order = order(&objects.nodes);
         Ok(survey)
     }
 }
@@ -106,7 +109,10 @@ impl Objects {
         if !is_in_namespace {
             return;
         }
-        if object.is_none() && !is_left_out {
+        if is_left_out {
+            return self.left_out.push(key.clone());
+        }
+        if object.is_none() {
             *self.unreadable.entry(parts.resource.to_owned()).or_default() += 1;
         }
         if let Some((group, plural)) = parts.resource.split_once('/').filter(|(group, _)| group.contains('.'))
@@ -119,14 +125,14 @@ impl Objects {
     async fn warn(&self, session: &Session, client: &Client, root: &Root) -> Result {
         for (resource, count) in &self.unreadable {
             let unknown = match &**resource {
-                "namespaces" => "whether it was terminating",
-                "services/specs" => "their owners, and whether their IPs are free",
-                _ => "their owners",
+                "namespaces" => "deletion timestamps",
+                "services/specs" => "owners and IPs",
+                _ => "owners",
             };
-            let objects = counted(count, "object");
+            let objects = counted(count, "encrypted object");
             let resource = printable(resource.as_bytes());
             err_line(format!(
-                "Warning: cannot read {objects} of {resource}, as with encryption; unknown: {unknown}"
+                "Note: {resource} has {objects}. The values return intact, but their {unknown} cannot be read."
             ));
         }
         for name in &self.definitions {
@@ -143,8 +149,8 @@ impl Objects {
 }
 
 impl Resource {
-    /// Returns the addresses that other Services have now. Fails if no live value shows that the API server can read an old value, because
-    /// one such value fails each list of its resource, in all namespaces.
+    /// Returns the addresses that other Services have now. Fails if no live value shows that the API server can read an
+    /// old value, because one such value fails each list of its resource, in all namespaces.
     async fn check(mut self, session: &Session, client: &Client, prefix: &str) -> Result<Vec<Clash>> {
         let mut clashes = Vec::new();
         let mut example = None;

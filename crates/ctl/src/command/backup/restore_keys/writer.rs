@@ -1,12 +1,13 @@
 //! Compares each old key with the cluster, and writes it in a transaction of its own. So a failed run can be repeated.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
 
 use api::mvccpb::KeyValue;
 use api::{LeaseId, status};
 use client::{Client, Compare, Delete, Op, Pages, Put, Txn};
 use futures_util::StreamExt as _;
-use futures_util::stream::FuturesOrdered;
+use futures_util::stream::{self, FuturesOrdered};
 use prost::bytes::Bytes;
 
 use super::meanwhile::Meanwhile;
@@ -26,6 +27,11 @@ const PAGE_KEYS: u16 = 256;
 const LIVE_PAGE_KEYS: u32 = 10_000;
 /// The number of keys in flight. Only their values are in memory.
 const IN_FLIGHT: usize = 16;
+/// The garbage collector remembers the UID of a deleted owner. It deletes a restored dependent of that owner if it first sees an
+/// object that this dependent owns. Each resource has its own watch, so the collector gets this long to see a wave.
+const PAUSE: Duration = Duration::from_secs(2);
+/// The sum of the pauses, however long a chain of owners is.
+const PAUSES_MAX: Duration = Duration::from_secs(20);
 
 pub(super) struct Writer<'a> {
     pub(super) session: &'a Session,
@@ -53,8 +59,42 @@ impl Writer<'_> {
         for range in &self.selection.ranges {
             self.restore_range(range.clone(), report).await?;
         }
-        for wave in &self.survey.waves {
-            self.restore_all(wave.iter().map(|key| (key.clone(), Listed::Unknown)), report).await?;
+        self.restore_keys(&self.survey.unordered, report).await?;
+        let waves = &self.survey.order.waves;
+        let pause = PAUSE.min(PAUSES_MAX / u32::try_from(waves.len().max(1)).unwrap_or(u32::MAX));
+        let mut owned = Vec::new();
+        for wave in waves {
+            self.restore_keys(&wave.keys, report).await?;
+            let created = report.take_created();
+            if self.writes && wave.is_owned && !created.is_empty() {
+                owned.extend(created);
+                tokio::time::sleep(pause).await;
+            }
+        }
+        self.report_collected(owned, report).await
+    }
+
+    async fn restore_keys(&self, keys: &[Bytes], report: &mut Report) -> Result {
+        self.restore_all(keys.iter().map(|key| (key.clone(), Listed::Unknown)), report).await
+    }
+
+    /// Reports the new objects that are gone again. That is normal for one without dependents, such as an expired Job.
+    async fn report_collected(&self, keys: Vec<Bytes>, report: &mut Report) -> Result {
+        let count =
+            async |key: Bytes| (key.clone(), self.session.within(self.client.get(key).count_only()).await);
+        let mut counts = stream::iter(keys).map(count).buffered(IN_FLIGHT);
+        while let Some((key, response)) = counts.next().await {
+            if response?.count == 0 {
+                let is_essential = self.survey.order.owners.contains(&key);
+                report.add(Change {
+                    key,
+                    outcome: Outcome::Collected,
+                    is_old: false,
+                    is_essential,
+                    kind: None,
+                    diff: None,
+                });
+            }
         }
         Ok(())
     }
@@ -142,7 +182,7 @@ impl Writer<'_> {
         Ok(Some(Change {
             outcome,
             is_old: old.is_some(),
-            is_named: self.selection.exact_keys.contains(&key[..]),
+            is_essential: self.selection.exact_keys.contains(&key[..]),
             kind: parts.map(|parts| object.map_or_else(|| parts.resource.to_owned(), |object| object.kind)),
             diff: (self.shows_diff && outcome.has_diff()).then(|| diff::lines(before, after)),
             key,
@@ -166,6 +206,13 @@ impl Writer<'_> {
                 Outcome::Unchanged
             }
             _ if object.is_some_and(|object| object.is_terminating) => Outcome::Terminating,
+            (Some(_), Some(live))
+                if object
+                    .zip(Object::read(&live.value))
+                    .is_some_and(|(old, live)| self.selection.keeps(key, old, &live.uid)) =>
+            {
+                Outcome::Recreated
+            }
             // A terminating version would make Kubernetes delete the live namespace.
             (Some(old), Some(_))
                 if parts.is_some_and(ObjectKey::is_namespace) && encryption(&old.value).is_some() =>

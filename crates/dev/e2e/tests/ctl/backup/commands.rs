@@ -194,7 +194,7 @@ fn restore_keys_leaves_what_has_changed_since_its_start_or_its_preview() {
         }
         member.delete("p/brief").await;
         member.delete("p/deleted").await;
-        assert_eq!(suggested(), "Error: could not write 4 keys\n");
+        assert!(suggested().starts_with("Error: could not write 4 keys\nOther clients have changed"));
         let keys = async || etcd_rs_e2e::pairs(&member.range(etcd_rs_e2e::range("p/", "p0")).await.kvs);
         assert_eq!(keys().await, ["p/lost=old", "p/new=new", "p/put=new"]);
         member.compact(member.revision().await).await;

@@ -1,13 +1,13 @@
 //! The rules of `restore-keys` for Kubernetes, each with the harmless situation that looks the same.
 
-use etcd_rs_e2e::{Member, Shell, each_target};
+use etcd_rs_e2e::{Member, Running, Shell, each_target};
 use serde_json::{Value, json};
 
 use super::Backup;
 
 /// Stores an object as JSON, whose UID is its name. The fields of `metadata` are added.
 async fn store(member: &Member, path: &str, kind: &str, mut metadata: Value) {
-    metadata["uid"] = path.rsplit('/').next().into();
+    metadata.as_object_mut().unwrap().entry("uid").or_insert(path.rsplit('/').next().into());
     member
         .put(
             &format!("/registry/{path}"),
@@ -69,8 +69,8 @@ each_target! {
         let backup = lose_everything(&member);
         let before = member.revision().await;
         let preview = backup.ask("restore-keys saved.db -n shop");
-        let kinds = "Event: 1 leave out (Kubernetes makes new ones)\nNamespace: 1 create\n\
-                     Pod: 1 create, 1 leave out (Kubernetes makes new ones)\n\
+        let kinds = "Event: 1 leave out (transient)\nNamespace: 1 create\n\
+                     Pod: 1 create, 1 leave out (transient)\n\
                      Only objects return. The data of deleted volumes does not.\nWould change 4 keys ";
         assert!(preview.out.contains(kinds) && preview.err.contains("shows no apps.example.com until"), "{preview:?}");
         assert_eq!(member.revision().await, before);
@@ -111,6 +111,44 @@ each_target! {
         let kvs = member.range(etcd_rs_e2e::range("/", "0")).await.kvs;
         let expected = ["/blue/namespaces/shop=old", "/blue/secrets/shop/lost=old", "/blue/secrets/shop/put=new"];
         assert_eq!(etcd_rs_e2e::pairs(&kvs), expected);
+    }
+
+    /// Regression: the old claim replaced the new one, whose volume Kubernetes would then release.
+    async fn an_object_that_was_created_again_is_replaced_only_on_request(member) {
+        store(&member, "namespaces/shop", "Namespace", json!({})).await;
+        for name in ["edited", "named", "new"] {
+            store(&member, &format!("persistentvolumeclaims/shop/{name}"), "Claim", json!({})).await;
+        }
+        let backup = lose_everything(&member);
+        for (name, uid) in [("edited", "edited"), ("named", "other"), ("new", "other")] {
+            store(&member, &format!("persistentvolumeclaims/shop/{name}"), "Claim", json!({ "uid": uid, "labels": {} })).await;
+        }
+        let said = backup.says("restore-keys saved.db -n shop --exact-key /registry/persistentvolumeclaims/shop/named --yes");
+        assert!(said.contains("Claim: 2 update, 1 keep (was created again)\n"), "{said}");
+        assert!(backup.says("restore-keys saved.db -n shop --yes --delete-newer").contains("Claim: 1 update, 2 unchanged\n"));
+    }
+
+    /// Regression: the garbage collector deleted a restored owner, and the command succeeded. The test stands for the collector.
+    async fn the_loss_of_a_restored_owner_fails_the_command(member) {
+        store(&member, "namespaces/shop", "Namespace", json!({})).await;
+        store(&member, "cronjobs/shop/top", "CronJob", json!({})).await;
+        store(&member, "jobs/shop/expired", "Job", owned_by("top", true)).await;
+        store(&member, "pods/shop/done", "Pod", owned_by("expired", true)).await;
+        store(&member, "jobs/shop/middle", "Job", owned_by("top", true)).await;
+        store(&member, "secrets/shop/leaf", "Secret", owned_by("middle", true)).await;
+        let backup = lose_everything(&member);
+        for (name, code) in [("expired", 0), ("middle", 1)] {
+            let key = format!("/registry/jobs/shop/{name}");
+            let running = Running::new(&mut backup.command("restore-keys saved.db -n shop --yes"));
+            while running.line() != format!("create {key:?}") {}
+            running.signal("STOP");
+            member.delete(&key).await;
+            running.signal("CONT");
+            let (status, lines, errors) = running.ended().await;
+            assert!(lines.contains(&format!("deleted again by Kubernetes {key:?}")), "{lines:?}");
+            assert_eq!(status.code(), Some(code), "{errors:?}");
+            backup.shell.says(&["del", "--prefix", "/"]);
+        }
     }
 
     /// Headless Services share the IP `None`, and a Service may keep its own IP.
@@ -155,7 +193,7 @@ each_target! {
         member.put("/registry/events/shop/started", "k8s:enc:aescbc:v1:old:").await;
         let backup = lose_everything(&member);
         member.put("/registry/events/a/started", "k8s:enc:aescbc:v1:new:").await;
-        assert!(backup.ask("restore-keys saved.db -n shop").err.contains("cannot read 1 object of secrets"));
+        assert!(backup.ask("restore-keys saved.db -n shop").err.contains("secrets has 1 encrypted object"));
         for number in 0..40 {
             member.put(&format!("/registry/secrets/a/{number}"), "k8s:enc:aescbc:v1:new:").await;
         }

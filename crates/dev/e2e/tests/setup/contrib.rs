@@ -154,8 +154,10 @@ fn members_serve_the_monitored_metrics() {
             page.contains("etcd_debugging_server_alarms{").then_some(page)
         })
         .await;
-        let served: BTreeSet<&str> =
+        let mut served: BTreeSet<&str> =
             metrics.lines().filter_map(|line| line.split(['{', ' ']).next()).collect();
+        // This gauge has a sample only while a client with a certificate is connected, as in `tls/clients.rs`.
+        served.extend(metrics.split(' ').find(|word| word.starts_with("etcd_rs_client_certificate_")));
         for file in ["prometheus/etcd-rs.rules.yaml", "grafana/etcd-rs.json"] {
             let text = fs::read_to_string(contrib_file(file)).unwrap();
             let words = text.split(|letter: char| !letter.is_alphanumeric() && !"_:".contains(letter));

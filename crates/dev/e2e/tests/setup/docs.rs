@@ -66,6 +66,8 @@ fn steps(page: &str) -> Vec<Step> {
             }
             "console" => steps.extend(session(&block)),
             "js" | "json" | "rust" | "toml" => {}
+            // The test of another page runs this script, because only that page has the hosts for it.
+            "bash" => {}
             "text" => {
                 let command =
                     block.iter().find(|(_, text)| text.starts_with("etcd") || text.starts_with("$ "));

@@ -69,7 +69,9 @@ export function kubernetes(value) {
  */
 function typeOfKind(version, kind) {
     // The table has `rbac.v1` for `rbac.authorization.k8s.io/v1`.
-    const group = version.includes("/") ? version.replace(/((\.[^/]*)?\.k8s\.io)?\//, ".") : `core.${version}`;
+    const group = version.includes("/")
+        ? version.replace(/((\.[^/]*)?\.k8s\.io)?\//, ".")
+        : `core.${version}`;
     return `${group}.${kind}` in MESSAGES ? `${group}.${kind}` : "meta.v1.PartialObjectMetadata";
 }
 

@@ -78,7 +78,7 @@ impl Outcome {
     const fn remedy(self) -> Option<&'static str> {
         Some(match self {
             Self::AddressInUse => {
-                "Delete the Service that has the address, and repeat. Or create the old one anew; --diff shows it."
+                "Delete the Service that has the IP or node port, and repeat. --diff shows the old Service."
             }
             Self::Conflict => {
                 "Other clients have changed these keys. For a new preview, leave out --unchanged-since and --yes."

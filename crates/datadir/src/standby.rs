@@ -43,7 +43,7 @@ pub fn fill(backend: &dyn Backend, snapshot: File, founder: &Founder, record: &S
     let reader = Reader::new(snapshot)?;
     import::each(&reader, ALARM, |alarm| match AlarmMember::decode(alarm.key) {
         Ok(alarm) if alarm.alarm() == AlarmType::Corrupt => Err(Error::DataDir(
-            "the source has the alarm CORRUPT: it is damaged, or a standby has taken over from it. Give \
+            "the source has the alarm CORRUPT: it is damaged, or one of its standbys was promoted. Give \
              --standby-of the cluster that takes writes"
                 .to_owned(),
         )),

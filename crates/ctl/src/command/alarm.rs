@@ -46,7 +46,7 @@ async fn disarm(invocation: Invocation) -> Result {
     let (response, has_fence) = session.within(disarmed).await?;
     session.print(&Answer::Alarms(&response))?;
     if has_fence {
-        return Err(Failure::error("the fence stays, because another cluster may have taken over").with_hint(
+        return Err(Failure::error("the fence stays, because another cluster may be the primary").with_hint(
             "If no other cluster will take writes, run `etcd-rs-ctl alarm disarm --force`. See docs/standby.md.",
         ));
     }

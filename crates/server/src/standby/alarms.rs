@@ -84,7 +84,7 @@ impl Standby {
             _ if !is_fence || request.action() != AlarmAction::Deactivate => Ok(request),
             named if named == i32::from(AlarmType::None) => Ok(AlarmRequest { alarm, ..request }),
             _ => Err(Failure::precondition(
-                "etcd-rs: this alarm is a fence, so another cluster may have taken over. `etcd-rs-ctl standby follow` \
+                "etcd-rs: this alarm is a fence, so another cluster may be the primary. `etcd-rs-ctl standby follow` \
                  makes this cluster its standby. If no other cluster will take writes, use `etcd-rs-ctl alarm disarm \
                  --force`",
             )),

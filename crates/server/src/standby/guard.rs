@@ -193,7 +193,7 @@ impl Standby {
         }
         if has_rival {
             self.alert(
-                "another standby has also taken over from the old source; stop one of the two".to_owned(),
+                "another standby of the old source was promoted, too; stop one of the two".to_owned(),
             );
         } else if revision > last {
             self.alert(format!(

@@ -32,7 +32,7 @@ impl Standby {
         }
         if !fences.is_empty() {
             return Err(Failure::precondition(
-                "etcd-rs: cannot fence: another cluster has fenced this one, and may have taken over",
+                "etcd-rs: cannot fence: another cluster has fenced this one, and may be the primary",
             ));
         }
         match self.propose(record.generation, Step::Fence(new_tag(self.member.host))).await? {
@@ -148,7 +148,7 @@ impl Standby {
         };
         if !alarms.is_empty() && !passes_role_on {
             return Err(refusal(
-                "this cluster has fenced the source, and a third one has taken over since; follow that one",
+                "this cluster has fenced the source, and a third one was promoted since; follow that one",
             ));
         }
         Ok(!alarms.is_empty())

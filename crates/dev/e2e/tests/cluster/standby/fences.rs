@@ -43,7 +43,7 @@ async fn two_promoted_standbys_both_alert(target: Target) {
     succeeds(&Shell::ours(&first), "standby promote --ignore-watchers").await;
     succeeds(&Shell::ours(&second), "standby promote --force").await;
     for primary in [&first, &second] {
-        alerts(primary, "another standby has also taken over").await;
+        alerts(primary, "another standby of the old source was promoted").await;
     }
     drop(second);
     raise_no_space(&source).await;

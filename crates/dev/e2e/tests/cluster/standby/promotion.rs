@@ -112,9 +112,9 @@ fn a_superseded_cluster_does_not_hand_its_role_back() {
         let last = standby_of(&middle, &[]).await;
         succeeds(&Shell::ours(&last), "standby promote").await;
         let follow = |source: &Member| format!("standby follow {}", source.client_url());
-        fails(&Shell::ours(&middle), &follow(&first), "a third one has taken over").await;
+        fails(&Shell::ours(&middle), &follow(&first), "a third one was promoted").await;
         succeeds(&Shell::ours(&middle), &follow(&last)).await;
-        fails(&Shell::ours(&middle), &follow(&first), "a third one has taken over").await;
+        fails(&Shell::ours(&middle), &follow(&first), "a third one was promoted").await;
         fails(&Shell::ours(&first), "put k lost", "corrupt cluster").await;
     });
 }

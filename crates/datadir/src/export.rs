@@ -34,6 +34,11 @@ pub fn write_with_hash<W: Write>(view: &dyn ReadTx, open: impl FnOnce(u64) -> io
     Ok(())
 }
 
+/// Writes a whole snapshot with its hash, of about the size that the data keeps in etcd.
+pub(crate) fn write_for_etcd(view: &dyn ReadTx, sink: impl Write) -> Result<()> {
+    Ok(snapshot::write_for_etcd(view, &cluster_records(view)?, sink)?)
+}
+
 fn cluster_records(view: &dyn ReadTx) -> Result<ClusterRecords> {
     let applied = AppliedMeta::load(view)?;
     let members = members(view)?;

@@ -172,12 +172,12 @@ impl StoppedMember {
         self.has_diverged
     }
 
-    /// Writes a snapshot, like the one that a running member sends.
+    /// Writes a snapshot for the way back to etcd. Unlike that of a running member, it has the size that etcd will need.
     ///
     /// # Errors
     /// The state is damaged, or writing failed.
     pub fn write_snapshot(&self, sink: impl Write) -> Result<()> {
-        export::write_with_hash(&*self.backend.read()?, |_| Ok(sink))
+        export::write_for_etcd(&*self.backend.read()?, sink)
     }
 }
 

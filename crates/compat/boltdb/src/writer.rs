@@ -145,6 +145,14 @@ impl<W: Write> Writer<W> {
         Ok(Self::begin(sink, shape.page_size, Some(shape)))
     }
 
+    /// Ends each leaf with its page. The file is larger, but bbolt does not split these leaves when it deletes from them.
+    /// [`reserve`](Writer::reserve) has no room for them.
+    #[must_use]
+    pub fn small_leaves(mut self) -> Self {
+        self.pages.has_small_leaves = true;
+        self
+    }
+
     fn begin(sink: W, page_size: u32, expected: Option<Shape>) -> Self {
         let mut pages = Pages::new(sink, page_size);
         if let Some(shape) = expected {

@@ -68,6 +68,15 @@ pub fn write_with_hash<W: Write>(
     Ok(written.revision)
 }
 
+/// Writes a whole snapshot with its hash, which reads the values twice. The file has about the size that the data keeps in
+/// etcd. The file of [`write_with_hash`] is denser, and etcd's first compaction or defragmentation can double it.
+pub fn write_for_etcd(view: &dyn ReadTx, cluster: &ClusterRecords, sink: impl Write) -> Result<()> {
+    let shape = write(view, cluster, Writer::measure().small_leaves())?.shape;
+    let written = write(view, cluster, Writer::with_shape(HashingSink::new(sink), shape)?.small_leaves())?;
+    written.sink.finish().map_err(boltdb::Error::Io)?;
+    Ok(())
+}
+
 /// Finds a shape that has room for all that [`write()`] writes.
 fn measure(
     view: &dyn ReadTx,

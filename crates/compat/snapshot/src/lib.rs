@@ -13,7 +13,8 @@ mod key_bucket;
 pub use self::{
     error::{Error, Result},
     export::{
-        ClusterRecords, STORAGE_VERSION, SortedRecords, Written, each_in_table, write, write_with_hash,
+        ClusterRecords, STORAGE_VERSION, SortedRecords, Written, each_in_table, write, write_for_etcd,
+        write_with_hash,
     },
     hash::{HASH_BYTES, HashingSink, check_hash, has_hash},
     import::{compactions, each_in_bucket},

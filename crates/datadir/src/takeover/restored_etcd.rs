@@ -122,7 +122,7 @@ impl RestoredEtcd {
         fs::remove_file(&path).map_err(failed())?;
         let file = File::create(&path).map_err(failed())?;
         file.set_permissions(permissions).map_err(failed())?;
-        let mut writer = Writer::new(BufWriter::new(file))?;
+        let mut writer = Writer::new(BufWriter::new(file))?.small_leaves();
         let mut buckets = database.root()?.cursor();
         while let Some(Record { key: bucket, .. }) = buckets.next_record()? {
             writer.bucket(bucket)?;

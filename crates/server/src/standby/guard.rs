@@ -192,9 +192,7 @@ impl Standby {
             return Ok(true);
         }
         if has_rival {
-            self.alert(
-                "another standby of the old source was promoted, too; stop one of the two".to_owned(),
-            );
+            self.alert("another standby of the old source was promoted, too; stop one of the two".to_owned());
         } else if revision > last {
             self.alert(format!(
                 "the old source has the revisions {} to {revision}, which this cluster lacks; stop it",

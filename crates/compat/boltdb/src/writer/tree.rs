@@ -23,17 +23,29 @@ pub(super) struct Pages<W> {
     limit: u64,
     /// A page of padding.
     zeros: Vec<u8>,
+    /// Whether a leaf has overflow pages only for a single large record.
+    pub(super) has_small_leaves: bool,
 }
 
 impl<W: Write> Pages<W> {
     /// Starts after the two meta pages.
     pub(super) fn new(sink: W, page_size: u32) -> Self {
         let page_size = page_size as usize;
-        Self { sink, page_size, next: 2, limit: u64::MAX, zeros: vec![0; page_size] }
+        Self { sink, page_size, next: 2, limit: u64::MAX, zeros: vec![0; page_size], has_small_leaves: false }
     }
 
     pub(super) fn page_size(&self) -> usize {
         self.page_size
+    }
+
+    /// Whether an element of this size begins the next leaf.
+    fn is_full(&self, leaf: &Node, element_bytes: usize) -> bool {
+        let size = leaf.size();
+        if self.has_small_leaves {
+            !leaf.elements.is_empty() && size + element_bytes > self.page_size
+        } else {
+            size >= leaf_bytes(self.page_size) && size + element_bytes > size.next_multiple_of(self.page_size)
+        }
     }
 
     /// Makes the writing of a node fail if the node reaches this page.
@@ -176,9 +188,7 @@ impl Tree {
         value: &[u8],
         pages: &mut Pages<W>,
     ) -> Result<()> {
-        let size = self.leaf.size();
-        let room = size.next_multiple_of(pages.page_size) - size;
-        if size >= leaf_bytes(pages.page_size) && ELEMENT_BYTES + key.len() + value.len() > room {
+        if pages.is_full(&self.leaf, ELEMENT_BYTES + key.len() + value.len()) {
             let id = pages.write(&self.leaf, LEAF)?;
             let first = self.leaf.first_key().to_vec();
             self.leaf.clear();
@@ -238,13 +248,17 @@ mod tests {
 
     /// Writes records of these sizes with keys of 200 bytes, and returns the header of each node.
     fn nodes(page_size: u32, value_sizes: impl Iterator<Item = usize>) -> Vec<Header> {
-        let mut writer = Writer::with_page_size(Vec::new(), page_size).unwrap();
+        nodes_of(Writer::with_page_size(Vec::new(), page_size).unwrap(), value_sizes)
+    }
+
+    fn nodes_of(mut writer: Writer<Vec<u8>>, value_sizes: impl Iterator<Item = usize>) -> Vec<Header> {
+        let page_size = writer.pages.page_size();
         writer.bucket(b"bucket").unwrap();
         for (number, size) in value_sizes.enumerate() {
             writer.put(format!("{number:0200}").as_bytes(), &vec![7; size]).unwrap();
         }
         let (file, _) = writer.finish().unwrap();
-        let mut pages = file.chunks(page_size as usize).skip(2);
+        let mut pages = file.chunks(page_size).skip(2);
         let mut nodes = Vec::new();
         while let Some(header) = pages.next().map(Header::decode) {
             pages.by_ref().take(header.overflow as usize).for_each(drop);
@@ -261,6 +275,14 @@ mod tests {
             assert!(pages * 4096 < 4_250_000, "{size}: {pages}");
             assert!(nodes.iter().all(|node| node.overflow < 20), "{size}: {nodes:?}");
         }
+    }
+
+    #[test]
+    fn a_small_leaf_has_overflow_pages_only_for_a_single_record() {
+        let writer = Writer::new(Vec::new()).unwrap().small_leaves();
+        let nodes = nodes_of(writer, [9000, 100, 100, 2100, 2100, 9000].into_iter());
+        let leaves = Vec::from_iter(nodes[..4].iter().map(|node| (node.count, node.overflow)));
+        assert_eq!(leaves, [(1, 2), (3, 0), (1, 0), (1, 2)]);
     }
 
     /// Regression: the last branch of a level could have one child, and etcd then panicked in a compaction.

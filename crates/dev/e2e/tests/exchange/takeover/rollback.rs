@@ -7,6 +7,7 @@ use e2e::IntoOp as _;
 use super::*;
 
 const QUOTA_BYTES: usize = 6_000_000;
+/// Such a value takes a whole page of etcd's database.
 const VALUE_BYTES: usize = 2100;
 
 /// The real etcdctl, which runs until this is dropped.
@@ -84,8 +85,7 @@ async fn full_store_with_a_client_there_and_back() {
     serve_as(Target::Binary, &members).await;
     let session = admin(&members[0]).await;
     let value = "v".repeat(VALUE_BYTES);
-    // This fits into the quota here. In etcd's format, it leaves less than the tenth that a rollback requires.
-    for batch in 0..QUOTA_BYTES * 93 / 100 / VALUE_BYTES / 100 {
+    for batch in 0..QUOTA_BYTES * 7 / 10 / VALUE_BYTES / 100 {
         let success = (0..100).map(|number| put(&format!("{batch}/{number}"), &value).op()).collect();
         session.kv().txn(pb::TxnRequest { success, ..pb::TxnRequest::default() }).await.unwrap();
     }
@@ -108,6 +108,10 @@ async fn full_store_with_a_client_there_and_back() {
     }
     serve_as(Target::Real, &members).await;
     reach(&members[0], "back").await;
+
+    // Regression: the restored file was so dense that it fitted into the quota only until etcd rewrote it.
+    admin(&members[0]).await.maintenance().defragment(pb::DefragmentRequest {}).await.unwrap();
+    reach(&members[0], "defragmented").await;
 }
 
 #[test]
